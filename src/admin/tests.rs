@@ -99,11 +99,11 @@ pub(super) async fn response_from(fake: Fake, request: &str) -> String {
         tokio::spawn(serve(listener, FurtherListeners::default(), config, fake.clone(), fake, None, stop.clone()));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await.unwrap();
     stop.cancel();
     served.await.unwrap().unwrap();
-    answer
+    reply
 }
 
 pub(super) fn get_of(path: &str) -> String {
@@ -119,8 +119,8 @@ pub(super) fn post_of(path: &str, headers: &str, body: &str) -> String {
 
 #[tokio::test]
 async fn a_node_that_is_not_ready_says_why() {
-    let answer = fetch(&["no controller is known"], &get_of("/health/ready")).await;
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no controller is known"), "{answer}");
+    let reply = fetch(&["no controller is known"], &get_of("/health/ready")).await;
+    assert!(reply.starts_with("HTTP/1.1 503") && reply.contains("no controller is known"), "{reply}");
     assert!(fetch(&[], &get_of("/health/ready")).await.starts_with("HTTP/1.1 200"));
     assert!(fetch(&["x"], &get_of("/health/live")).await.starts_with("HTTP/1.1 200"));
 }
@@ -136,8 +136,8 @@ async fn a_performance_warning_shows_in_no_check_of_the_cluster() {
 
 #[tokio::test]
 async fn a_client_that_accepts_only_json_can_read_errors() {
-    let answer = fetch(&[], &get_of("/nothing").replace("host:", "accept: application/json\r\nhost:")).await;
-    assert!(answer.contains("content-type: application/json\r\n") && answer.contains("no such resource"), "{answer}");
+    let reply = fetch(&[], &get_of("/nothing").replace("host:", "accept: application/json\r\nhost:")).await;
+    assert!(reply.contains("content-type: application/json\r\n") && reply.contains("no such resource"), "{reply}");
 }
 
 #[tokio::test]
@@ -173,17 +173,17 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
             "level: `rookery=loud`",
         ),
     ] {
-        let answer = fetch(&[], &request).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{answer}");
-        assert!(answer.contains("application/problem+json") && answer.contains(part), "{request}\n{answer}");
+        let reply = fetch(&[], &request).await;
+        assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{reply}");
+        assert!(reply.contains("application/problem+json") && reply.contains(part), "{request}\n{reply}");
     }
-    let answer = fetch(&[], &post_of(path, &format!("{JSON}origin: http://n\r\n"), "{\"node_id\":2}")).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let reply = fetch(&[], &post_of(path, &format!("{JSON}origin: http://n\r\n"), "{\"node_id\":2}")).await;
+    assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
     // A browser's form cannot ask for a change without a body either.
     let path = "/admin/v1/quorum/transfer";
     assert!(fetch(&[], &post_of(path, "", "")).await.starts_with("HTTP/1.1 415"));
-    let answer = fetch(&[], &post_of(path, JSON, "{}")).await;
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"node_id\":3"), "{answer}");
+    let reply = fetch(&[], &post_of(path, JSON, "{}")).await;
+    assert!(reply.starts_with("HTTP/1.1 200") && reply.contains("\"node_id\":3"), "{reply}");
 }
 
 /// A failure shows each route that is undocumented, and each documented path without a route.
@@ -191,9 +191,9 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
 fn every_route_is_documented_and_every_documented_path_is_routed() {
     let fake = Arc::new(Fake::default());
     // The only place where a router tells its routes.
-    let told = format!("{:?}", router(config(7), Bounds::default(), fake.clone(), fake, None));
-    let (told, _fallbacks) = told.split_once("fallback_router").unwrap();
-    let routed: BTreeSet<&str> = told.split('"').filter(|text| text.starts_with('/')).collect();
+    let debug_text = format!("{:?}", router(config(7), Bounds::default(), fake.clone(), fake, None));
+    let (debug_text, _fallbacks) = debug_text.split_once("fallback_router").unwrap();
+    let routed: BTreeSet<&str> = debug_text.split('"').filter(|text| text.starts_with('/')).collect();
     let mut document = openapi::document();
     let documented: BTreeSet<&str> = document.paths.paths.keys().map(String::as_str).collect();
     let console_files = BTreeSet::from(["/", "/console", "/console/", "/console/{*file}"]);
@@ -208,8 +208,8 @@ fn every_route_is_documented_and_every_documented_path_is_routed() {
 
 #[tokio::test]
 async fn the_document_refers_to_nothing_that_it_does_not_have() {
-    let answer = fetch(&[], &get_of("/openapi.json")).await;
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap();
+    let reply = fetch(&[], &get_of("/openapi.json")).await;
+    let (_, body) = reply.split_once("\r\n\r\n").unwrap();
     let document: serde_json::Value = serde_json::from_str(body).unwrap();
     let schemas = document["components"]["schemas"].as_object().unwrap();
     let references = body.split("\"#/components/schemas/").skip(1).map(|rest| rest.split('"').next().unwrap());
@@ -259,9 +259,9 @@ async fn quorum_storage_and_elections_name_the_field_that_is_wrong() {
         (elect("{\"topic\":\"t\",\"unclean\":\"yes\"}"), 422, "unclean"),
         (elect("{\"topics\":[\"t\"]}"), 422, "topics"),
     ] {
-        let answer = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{answer}");
-        assert!(answer.contains("application/problem+json") && answer.contains(part), "{request}\n{answer}");
+        let reply = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
+        assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{reply}");
+        assert!(reply.contains("application/problem+json") && reply.contains(part), "{request}\n{reply}");
     }
 }
 
@@ -270,8 +270,8 @@ async fn brokers_come_in_pages() {
     let scenario = Scenario::with_brokers(3);
     let (mut found, mut next) = (Vec::new(), Some("/admin/v1/brokers?limit=2".to_owned()));
     while let Some(path) = next {
-        let answer = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &get_of(&path)).await;
-        let page: serde_json::Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
+        let reply = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &get_of(&path)).await;
+        let page: serde_json::Value = serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap();
         found.push(
             page["brokers"].as_array().unwrap().iter().map(|broker| broker["node_id"].clone()).collect::<Vec<_>>(),
         );
@@ -282,8 +282,8 @@ async fn brokers_come_in_pages() {
 
 #[tokio::test]
 async fn a_node_that_knows_no_broker_yet_cannot_tell_of_the_quorum_and_has_no_disks_to_show() {
-    let answer = fetch(&[], &get_of("/admin/v1/quorum")).await;
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no broker is known"), "{answer}");
-    let answer = fetch(&[], &get_of("/admin/v1/storage")).await;
-    assert!(answer.ends_with("{\"directories\":[],\"replicas\":[],\"more\":0,\"next\":null}"), "{answer}");
+    let reply = fetch(&[], &get_of("/admin/v1/quorum")).await;
+    assert!(reply.starts_with("HTTP/1.1 503") && reply.contains("no broker is known"), "{reply}");
+    let reply = fetch(&[], &get_of("/admin/v1/storage")).await;
+    assert!(reply.ends_with("{\"directories\":[],\"replicas\":[],\"more\":0,\"next\":null}"), "{reply}");
 }

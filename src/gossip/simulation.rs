@@ -209,14 +209,14 @@ impl World {
         })
     }
 
-    fn others_see(&self, about: i32, wanted: Liveness) -> bool {
+    fn others_see(&self, about: i32, sought: Liveness) -> bool {
         self.nodes.iter().filter(|(me, _)| **me != about).all(|(_, node)| {
-            node.swim.view().members.get(&NodeId(about)).is_some_and(|member| member.liveness == wanted)
+            node.swim.view().members.get(&NodeId(about)).is_some_and(|member| member.liveness == sought)
         })
     }
 
-    fn accusations(&self, wanted: Liveness) -> usize {
-        self.events.iter().filter(|(_, event)| event.liveness == wanted).count()
+    fn accusations(&self, sought: Liveness) -> usize {
+        self.events.iter().filter(|(_, event)| event.liveness == sought).count()
     }
 }
 

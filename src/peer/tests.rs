@@ -126,11 +126,11 @@ fn pair(config: PeerConfig) -> Pair {
     Pair { server, server_identity, server_events, service, pool, pool_identity, pool_events, cluster }
 }
 
-async fn closed(events: &mut broadcast::Receiver<PeerEvent>, wanted: Lane) -> (PeerIdentity, ClosedReason) {
+async fn closed(events: &mut broadcast::Receiver<PeerEvent>, expected: Lane) -> (PeerIdentity, ClosedReason) {
     let find = async {
         loop {
             match events.recv().await.expect("a live channel") {
-                PeerEvent::Closed { peer, lane, reason, .. } if lane == wanted => return (peer, reason),
+                PeerEvent::Closed { peer, lane, reason, .. } if lane == expected => return (peer, reason),
                 _ => {}
             }
         }
@@ -312,7 +312,7 @@ async fn a_length_of_two_gib_ends_the_connection() {
 async fn assert_ended(stream: &mut TcpStream) {
     // Zero bytes, or a reset where the server had not read all of the garbage.
     match tokio::time::timeout(LONG, stream.read(&mut [0; 64])).await.expect("the server closes") {
-        Ok(n) => assert_eq!(n, 0, "garbage gets no answer"),
+        Ok(n) => assert_eq!(n, 0, "garbage gets no response"),
         Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
     }
 }
@@ -377,14 +377,14 @@ async fn requests_that_wait_for_the_lanes_memory_all_complete() {
 struct Reader {
     parks: Service,
     /// Each response in memory holds a clone.
-    answers: Arc<()>,
-    made: Gate,
+    responses: Arc<()>,
+    created: Gate,
 }
 
 impl PeerService for Reader {
     fn call(&self, from: PeerIdentity, kind: u16, _: Bytes) -> ServiceFuture<'_> {
-        struct Answer(Vec<u8>, #[allow(dead_code, reason = "it is counted")] Arc<()>);
-        impl AsRef<[u8]> for Answer {
+        struct CountedResponse(Vec<u8>, #[allow(dead_code, reason = "it is counted")] Arc<()>);
+        impl AsRef<[u8]> for CountedResponse {
             fn as_ref(&self) -> &[u8] {
                 &self.0
             }
@@ -393,8 +393,8 @@ impl PeerService for Reader {
             return self.parks.call(from, kind, Bytes::new());
         }
         Box::pin(async move {
-            self.made.open(1);
-            Ok(vec![Bytes::from_owner(Answer(vec![0; 15 << 20], self.answers.clone()))])
+            self.created.open(1);
+            Ok(vec![Bytes::from_owner(CountedResponse(vec![0; 15 << 20], self.responses.clone()))])
         })
     }
     fn may_repeat(&self) -> bool {
@@ -433,9 +433,9 @@ async fn concurrent_large_responses_use_bounded_memory() {
         std::pin::pin!(futures_util::future::join_all((0..4).map(|_| call(&pool, Lane::Control, ECHO, b""))));
     tokio::select! {
         _ = &mut calls => panic!("it takes longer to write them than to make them"),
-        () = reader.made.pass(4) => assert_eq!(Arc::strong_count(&reader.answers) - 1, 1),
+        () = reader.created.pass(4) => assert_eq!(Arc::strong_count(&reader.responses) - 1, 1),
     }
-    assert!(calls.await.into_iter().all(|answer| answer.expect("answered").len() == 15 << 20));
+    assert!(calls.await.into_iter().all(|response| response.expect("answered").len() == 15 << 20));
 }
 
 #[tokio::test]
@@ -596,7 +596,7 @@ async fn votes_and_probes_do_not_wait_behind_clients() {
     let (drive, until_driven) = std::sync::mpsc::channel::<()>();
     std::thread::spawn(move || until_driven.recv().map(|()| data.block_on(until_done)));
     for lane in [Lane::Control, Lane::Controller, Lane::Heartbeat] {
-        assert_eq!(call(&pair.pool, lane, ECHO, b"vote").await.expect("an answer"), "vote");
+        assert_eq!(call(&pair.pool, lane, ECHO, b"vote").await.expect("a response"), "vote");
     }
     // This pool has a single runtime, so any delay comes from the server.
     let (plain, _events) = pool(&pair.pool_identity, PeerConfig::default());
@@ -604,6 +604,6 @@ async fn votes_and_probes_do_not_wait_behind_clients() {
     let mut records = Box::pin(call(&plain, Lane::Replication, ECHO, b"records"));
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut records).await.is_err(), "served by control");
     drive.send(()).expect("it waits");
-    assert_eq!(records.await.expect("an answer"), "records");
+    assert_eq!(records.await.expect("a response"), "records");
     drop(done);
 }

@@ -9,7 +9,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("compacted", |seed| crate::simulation::compacted::run(seed).map(drop)),
     ("diverged", |seed| crate::simulation::rollback::run(seed).map(drop)),
     ("uncompared", crate::simulation::run_uncompared),
-    ("lives", crate::simulation::run_lives),
+    ("incarnations", crate::simulation::run_incarnations),
     ("slow_disks", crate::simulation::run_slow_disks),
 ];
 

@@ -327,7 +327,7 @@ impl MemoryStore {
     }
 
     /// Like [`corrupt_batch`](Self::corrupt_batch), but looks up the local id and the class.
-    pub fn rot(&self, partition: TopicIdPartition, last_offset: i64, at: usize) {
+    pub fn corrupt(&self, partition: TopicIdPartition, last_offset: i64, at: usize) {
         let found = self.inner.lock().find(partition, last_offset);
         if let Some((id, class)) = found {
             self.corrupt_batch(id, class, last_offset, at);

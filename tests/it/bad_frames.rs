@@ -53,14 +53,14 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
     let offered: Vec<(ApiKey, i16)> = offered.map(|(key, version)| (ApiKey::try_from(key).unwrap(), version)).collect();
     assert!(offered.len() > 150, "{offered:?}");
     let until = Instant::now() + DURATION;
-    let answers: usize = thread::scope(|scope| {
+    let responses: usize = thread::scope(|scope| {
         let clients = (0..CLIENTS).zip(seed..).map(|(client, seed)| {
             let mine: Vec<_> = offered.iter().copied().skip(client).step_by(CLIENTS).collect();
             scope.spawn(move || attack(port, &mine, &mut Dice(seed), until))
         });
         clients.collect::<Vec<_>>().into_iter().map(|client| client.join().unwrap()).sum()
     });
-    assert!(answers > offered.len() / 10, "{answers} answers: what is sent can hardly be read");
+    assert!(responses > offered.len() / 10, "{responses} answers: what is sent can hardly be read");
 
     cluster.until("it is ready", || cluster.not_ready(0).is_none().then_some(()));
     cluster.wait_in_sync(0);
@@ -75,7 +75,7 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
 /// Sends nonsensical requests of every API and version until `until`. Returns how many well-formed
 /// requests got a response.
 fn attack(port: u16, offered: &[(ApiKey, i16)], dice: &mut Dice, until: Instant) -> usize {
-    let mut answers = 0;
+    let mut responses = 0;
     for (count, &(key, version)) in offered.iter().cycle().enumerate() {
         if count >= offered.len() && Instant::now() > until {
             break;
@@ -91,19 +91,19 @@ fn attack(port: u16, offered: &[(ApiKey, i16)], dice: &mut Dice, until: Instant)
             call(port, 5, &CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() });
         }
         let request = random(key, version, dice);
-        if let Some(answer) = answer(port, &framed(&request)) {
-            let mut input = Decoder::new(answer.into());
+        if let Some(response) = exchange(port, &framed(&request)) {
+            let mut input = Decoder::new(response.into());
             let read = ResponseHeader::decode(key, version, &mut input)
                 .and_then(|header| Ok((header, ResponseKind::decode(key, version, &mut input)?)));
             let (header, _) = read.unwrap_or_else(|error| panic!("{key:?} v{version}: {error}"));
             assert_eq!((header.correlation_id, input.remaining()), (7, 0), "{key:?} v{version}");
-            answers += 1;
+            responses += 1;
         }
-        answer(port, &framed(&dice.damaged(request.clone())));
+        exchange(port, &framed(&dice.damaged(request.clone())));
         let length = LENGTHS[dice.below(LENGTHS.len())];
-        answer(port, &[&length.to_be_bytes(), &request[..]].concat());
+        exchange(port, &[&length.to_be_bytes(), &request[..]].concat());
     }
-    answers
+    responses
 }
 
 /// The header and body of a well-formed request with random values.
@@ -123,12 +123,12 @@ fn framed(payload: &[u8]) -> Vec<u8> {
 }
 
 /// Sends a frame. `None` if the connection closes or no response arrives within `ANSWER_MAX`.
-fn answer(port: u16, frame: &[u8]) -> Option<Vec<u8>> {
+fn exchange(port: u16, frame: &[u8]) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
     stream.write_all(frame).ok()?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;
-    let mut answer = vec![0; usize::try_from(i32::from_be_bytes(length)).unwrap()];
-    stream.read_exact(&mut answer).ok().map(|()| answer)
+    let mut response = vec![0; usize::try_from(i32::from_be_bytes(length)).unwrap()];
+    stream.read_exact(&mut response).ok().map(|()| response)
 }

@@ -69,7 +69,7 @@ impl Operation<'_> {
                 }
                 // A group has configs whether it exists or not.
                 if parameter == "group_id" && self.method == "GET" {
-                    answered(self.port, &self.method, &path, JSON, body);
+                    send(self.port, &self.method, &path, JSON, body);
                 } else {
                     refused(self.port, &self.method, &path, JSON, body);
                 }
@@ -93,7 +93,7 @@ impl Operation<'_> {
         for parameter in known.map(|parameter| parameter["name"].as_str().unwrap()).chain(["nonsense"]) {
             for value in PARAMETERS {
                 let path = format!("{}?{parameter}={value}", self.path_with("", ""));
-                answered(self.port, &self.method, &path, JSON, "");
+                send(self.port, &self.method, &path, JSON, "");
             }
         }
     }
@@ -102,7 +102,7 @@ impl Operation<'_> {
         let path = self.path_with("", "");
         if self.takes_body() {
             for body in BODIES {
-                answered(self.port, &self.method, &path, JSON, body);
+                send(self.port, &self.method, &path, JSON, body);
             }
             let fields = mistyped(document, &self.described["requestBody"]["content"][JSON]["schema"]);
             assert!(fields.len() > 1 || path.ends_with("/purge"), "{} {path} takes no field", self.method);
@@ -128,10 +128,10 @@ impl Operation<'_> {
     /// Asserts that the request is rejected, and that the error names this field or parameter.
     fn is_refused_for(&self, field: &str, query: &str, body: &str) {
         let path = self.path_with("", "") + query;
-        let (status, told) = answered(self.port, &self.method, &path, JSON, body);
+        let (status, detail) = send(self.port, &self.method, &path, JSON, body);
         assert!(
-            status >= 400 && told.contains(&format!(" {field}: ")),
-            "{} {path} {body}: {status} {told:.1000}",
+            status >= 400 && detail.contains(&format!(" {field}: ")),
+            "{} {path} {body}: {status} {detail:.1000}",
             self.method
         );
     }
@@ -302,34 +302,38 @@ fn impossible() -> Vec<(&'static str, String, Value)> {
 
 /// Asserts that the request gets a 4xx status, and returns it.
 fn refused(port: u16, method: &str, path: &str, kind: &str, body: &str) -> u16 {
-    let (status, _) = answered(port, method, path, kind, body);
+    let (status, _) = send(port, method, path, kind, body);
     assert!(status >= 400, "{method} {path:.300} {body:.300}: {status}");
     status
 }
 
 /// Returns the status, with the response body on success, or otherwise the detail of the problem
 /// document that explains the error.
-fn answered(port: u16, method: &str, path: &str, kind: &str, body: &str) -> (u16, String) {
-    let asked = format!("{method} {path:.300} {kind} {body:.300}");
+fn send(port: u16, method: &str, path: &str, kind: &str, body: &str) -> (u16, String) {
+    let description = format!("{method} {path:.300} {kind} {body:.300}");
     let length = body.len();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n"
     );
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-    stream.write_all((head + body).as_bytes()).unwrap_or_else(|error| panic!("{asked}: {error}"));
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap_or_else(|error| panic!("{asked}: {error}"));
-    let answer = String::from_utf8_lossy(&answer);
-    let (head, text) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{asked}: {answer:.1000}"));
+    stream.write_all((head + body).as_bytes()).unwrap_or_else(|error| panic!("{description}: {error}"));
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap_or_else(|error| panic!("{description}: {error}"));
+    let response = String::from_utf8_lossy(&response);
+    let (head, text) = response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{description}: {response:.1000}"));
     let status: u16 = head.split(' ').nth(1).unwrap().parse().unwrap();
     if (200..300).contains(&status) {
         return (status, text.to_owned());
     }
-    assert!((400..500).contains(&status), "{asked}: {answer:.1000}");
-    assert!(head.contains("content-type: application/problem+json"), "{asked}: {answer:.1000}");
-    let problem: Value = serde_json::from_str(text).unwrap_or_else(|error| panic!("{asked}: {error}: {answer:.1000}"));
-    let is_told = |field: &str| problem[field].as_str().is_some_and(|text| !text.is_empty());
-    assert!(problem["status"] == status && is_told("title") && is_told("detail"), "{asked}: {answer:.1000}");
+    assert!((400..500).contains(&status), "{description}: {response:.1000}");
+    assert!(head.contains("content-type: application/problem+json"), "{description}: {response:.1000}");
+    let problem: Value =
+        serde_json::from_str(text).unwrap_or_else(|error| panic!("{description}: {error}: {response:.1000}"));
+    let is_filled = |field: &str| problem[field].as_str().is_some_and(|text| !text.is_empty());
+    assert!(
+        problem["status"] == status && is_filled("title") && is_filled("detail"),
+        "{description}: {response:.1000}"
+    );
     (status, problem["detail"].as_str().unwrap().to_owned())
 }

@@ -132,8 +132,8 @@ fn an_interrupted_run_tells_what_it_has_measured() {
     let cluster = Cluster::start(1);
     let running = begin(&cluster, "produce", "t", &["--partitions", "2", "--duration", "10m"]);
     cluster.until("records come", || (count(&cluster, "t") > 0).then_some(()));
-    let told = Command::new("kill").args(["-INT", &running.id().to_string()]).status().unwrap();
-    assert!(told.success());
+    let signalled = Command::new("kill").args(["-INT", &running.id().to_string()]).status().unwrap();
+    assert!(signalled.success());
     let output = running.wait_with_output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let report = report(&output);
@@ -154,9 +154,9 @@ fn invalid_bench_options_are_refused_with_a_one_line_error() {
         (1, "produce", &["--broker-pids", "4294967295", "--records", "1"], "process 4294967295"),
     ] {
         let output = cluster.rookery_fallible(&arguments(command, "t", more), "");
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!((output.status.code(), said.lines().count()), (Some(code), 1), "{command} {more:?}: {said}");
-        assert!(said.contains(part), "{command} {more:?}: {said}");
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert_eq!((output.status.code(), printed.lines().count()), (Some(code), 1), "{command} {more:?}: {printed}");
+        assert!(printed.contains(part), "{command} {more:?}: {printed}");
     }
     for flag in ["--rate", "--record-bytes"] {
         assert_eq!(rookery(&["bench", "produce", flag, "0"], "").status.code(), Some(2), "{flag}");

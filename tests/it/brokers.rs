@@ -10,14 +10,14 @@ impl Cluster {
     pub fn admin(&self, args: &[&str]) -> (bool, String) {
         let http = format!("http://127.0.0.1:{}", self.nodes[0].http);
         let output = rookery(&[args, &["--http", &http]].concat(), "");
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(said).unwrap())
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(text).unwrap())
     }
 
     pub fn admin_ok(&self, args: &[&str]) -> String {
-        let (is_well, said) = self.admin(args);
-        assert!(is_well, "{args:?}: {said}\n{}", self.tails());
-        said
+        let (succeeded, text) = self.admin(args);
+        assert!(succeeded, "{args:?}: {text}\n{}", self.tails());
+        text
     }
 
     /// How many replicas each broker has, by node id.
@@ -59,20 +59,20 @@ fn brokers_come_and_go_under_load() {
     cluster.wait_until_settled("t");
 
     // Broker 2 is drained, gets no replicas of a new topic, and is restored.
-    let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
-    assert!(!is_done && said.contains("drain it first"), "{said}");
-    let said = cluster.admin_ok(&["broker", "drain", "2"]);
+    let (is_done, text) = cluster.admin(&["broker", "remove", "2"]);
+    assert!(!is_done && text.contains("drain it first"), "{text}");
+    let text = cluster.admin_ok(&["broker", "drain", "2"]);
     // A leader that is removed under load can save records of `u` that it never acknowledged.
-    for warning in said.lines().filter(|line| line.contains("warning")) {
+    for warning in text.lines().filter(|line| line.contains("warning")) {
         let saved = warning.split_once("has saved tails of ").and_then(|(_, rest)| rest.split_once(", which"));
-        assert!(saved.is_some_and(|(names, _)| names.split(", ").all(|name| name.starts_with("u-"))), "{said}");
+        assert!(saved.is_some_and(|(names, _)| names.split(", ").all(|name| name.starts_with("u-"))), "{text}");
         let why = cluster.admin_ok(&["why", "broker", "2"]);
         assert!(!why.contains("with committed records"), "{why}");
     }
     cluster.rookery(&["topic", "create", "v", "--partitions", "4"], "");
     assert_eq!(cluster.replicas()[1], (2, 0));
-    let (is_done, said) = cluster.admin(&["broker", "remove", "2"]);
-    assert!(!is_done && said.contains("broker 2 is still running"), "{said}");
+    let (is_done, text) = cluster.admin(&["broker", "remove", "2"]);
+    assert!(!is_done && text.contains("broker 2 is still running"), "{text}");
     assert!(cluster.admin_ok(&["broker", "list"]).contains("drained"));
     cluster.admin_ok(&["broker", "restore", "2"]);
     cluster.admin_ok(&["reassign", "balance"]);
@@ -81,15 +81,15 @@ fn brokers_come_and_go_under_load() {
     // One broker dies permanently. Its replicas are rebuilt from the others.
     cluster.kill(3);
     cluster.until("it is fenced", || cluster.admin_ok(&["broker", "list"]).contains("fenced").then_some(()));
-    let said = cluster.admin_ok(&["broker", "drain", "4"]);
-    assert!(said.contains("warning: broker 4 does not respond"), "{said}");
-    let said = cluster.admin_ok(&["broker", "remove", "4"]);
-    assert!(said.contains("its disks are not checked"), "{said}");
-    assert!(said.contains("deletes its registration and leaves 3 brokers"), "{said}");
+    let text = cluster.admin_ok(&["broker", "drain", "4"]);
+    assert!(text.contains("warning: broker 4 does not respond"), "{text}");
+    let text = cluster.admin_ok(&["broker", "remove", "4"]);
+    assert!(text.contains("its disks are not checked"), "{text}");
+    assert!(text.contains("deletes its registration and leaves 3 brokers"), "{text}");
     assert_eq!(cluster.replicas(), [(1, 16), (2, 16), (3, 16)]);
     cluster.wait_in_sync(0);
-    let (is_known, said) = cluster.admin(&["broker", "drain", "4"]);
-    assert!(!is_known && said.contains("broker 4 is not registered"), "{said}");
+    let (is_known, text) = cluster.admin(&["broker", "drain", "4"]);
+    assert!(!is_known && text.contains("broker 4 is not registered"), "{text}");
 
     let written = stream.finish();
     assert!(written > 0);
@@ -143,19 +143,19 @@ fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
 
 /// Starts and cancels a throttled reassignment to broker 4, and then moves all of `t` there.
 fn reassign_manually(cluster: &Cluster) {
-    let (is_done, said) = cluster.admin(&["reassign", "move", "large:0", "--to", "1,9"]);
-    assert!(!is_done && said.contains("large-0: broker 9 is not registered"), "{said}");
+    let (is_done, text) = cluster.admin(&["reassign", "move", "large:0", "--to", "1,9"]);
+    assert!(!is_done && text.contains("large-0: broker 9 is not registered"), "{text}");
     // More data than one fetch returns, so a throttle of 1 B/s keeps the reassignment unfinished.
     cluster.rookery(&["produce", "large"], &format!("{}\n", "x".repeat(999)).repeat(3000));
     cluster.admin_ok(&["reassign", "move", "large:0", "--to", "4,1,2", "--throttle", "1", "--no-wait"]);
-    let said = cluster.until("some of it is copied", || {
-        Some(cluster.admin_ok(&["reassign", "status"])).filter(|said| said.contains("iB of "))
+    let text = cluster.until("some of it is copied", || {
+        Some(cluster.admin_ok(&["reassign", "status"])).filter(|text| text.contains("iB of "))
     });
-    assert!(said.contains("large-0") && said.contains("throttled: 1 B per second"), "{said}");
+    assert!(text.contains("large-0") && text.contains("throttled: 1 B per second"), "{text}");
     let api = Api::of(cluster, 0);
     let moving = api.get("/topics/large/partitions/0/reassignment");
-    let told = ["topic_name", "partition_id", "adding_replicas", "removing_replicas"].map(|field| &moving[field]);
-    assert_eq!(json!(told), json!(["large", 0, [4], [3]]));
+    let fields = ["topic_name", "partition_id", "adding_replicas", "removing_replicas"].map(|field| &moving[field]);
+    assert_eq!(json!(fields), json!(["large", 0, [4], [3]]));
     for (topic, listed) in [("-", json!([moving])), ("large", json!([moving])), ("t", json!([]))] {
         assert_eq!(api.get(&format!("/topics/{topic}/partitions/-/reassignment"))["data"], listed, "{topic}");
     }
@@ -163,8 +163,8 @@ fn reassign_manually(cluster: &Cluster) {
     cluster.until("it has another throttle", || {
         cluster.admin_ok(&["reassign", "status"]).contains("throttled: 2.00 kB per second").then_some(())
     });
-    let (is_done, said) = cluster.admin(&["reassign", "move", "large", "--to", "1,2,3", "--yes"]);
-    assert!(!is_done && said.contains("large-0 is already being reassigned"), "{said}");
+    let (is_done, text) = cluster.admin(&["reassign", "move", "large", "--to", "1,2,3", "--yes"]);
+    assert!(!is_done && text.contains("large-0 is already being reassigned"), "{text}");
     cluster.admin_ok(&["reassign", "cancel"]);
     cluster.wait_until_settled("large");
     assert_eq!(cluster.replicas()[3], (4, 0), "it is where it was");
@@ -228,6 +228,6 @@ fn removing_the_broker_with_the_longest_retention_default_states_the_loss() {
     cluster.admin_ok(&["broker", "drain", "2"]);
     assert!(cluster.terminate(1).success());
     cluster.until("it is fenced", || cluster.admin_ok(&["broker", "list"]).contains("fenced").then_some(()));
-    let said = cluster.admin_ok(&["broker", "remove", "2", "--yes"]);
-    assert!(said.contains("-1 of broker 2") && said.contains("deletes older data"), "{said}");
+    let text = cluster.admin_ok(&["broker", "remove", "2", "--yes"]);
+    assert!(text.contains("-1 of broker 2") && text.contains("deletes older data"), "{text}");
 }

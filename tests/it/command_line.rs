@@ -17,12 +17,12 @@ fn a_name_that_does_not_resolve_is_reported_promptly() {
     ];
     for command in commands {
         let output = rookery(&[command, &["--bootstrap", "no-such-host.invalid:9092"]].concat(), "");
-        let said = String::from_utf8(output.stderr).unwrap();
-        let lines: Vec<&str> = said.lines().filter(|l| !l.contains("waiting for a response")).collect();
-        assert_eq!(output.status.code(), Some(4), "{command:?}: {said}");
+        let text = String::from_utf8(output.stderr).unwrap();
+        let lines: Vec<&str> = text.lines().filter(|l| !l.contains("waiting for a response")).collect();
+        assert_eq!(output.status.code(), Some(4), "{command:?}: {text}");
         assert!(
             lines.len() == 1 && lines[0].starts_with("rookery: cannot resolve no-such-host.invalid:9092: "),
-            "{command:?}: {said}"
+            "{command:?}: {text}"
         );
     }
 }
@@ -39,19 +39,19 @@ fn waiting_for_an_unresponsive_cluster_is_reported() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut said = String::new();
-        BufReader::new(process.stderr.take().unwrap()).read_line(&mut said).unwrap();
+        let mut text = String::new();
+        BufReader::new(process.stderr.take().unwrap()).read_line(&mut text).unwrap();
         process.kill().unwrap();
         process.wait().unwrap();
         let why = format!("rookery: cannot connect to {address}: Connection refused");
-        assert!(said.starts_with(&why) && said.contains("; retrying for "), "{said}");
+        assert!(text.starts_with(&why) && text.contains("; retrying for "), "{text}");
     }
     // These commands fail at once, without retries.
     for command in [&["topic", "list"] as &[&str], &["topic", "create", "t"], &["topic", "delete", "t"]] {
         let output = rookery(&[command, &["--bootstrap", &address]].concat(), "");
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(said.starts_with(&format!("rookery: cannot connect to {address}: Connection refused")), "{said}");
-        assert_eq!((output.status.code(), said.lines().count()), (Some(4), 1), "{said}");
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(text.starts_with(&format!("rookery: cannot connect to {address}: Connection refused")), "{text}");
+        assert_eq!((output.status.code(), text.lines().count()), (Some(4), 1), "{text}");
     }
 }
 
@@ -82,8 +82,8 @@ fn exit_codes_distinguish_refusals_usage_errors_unknown_names_and_unreachable_cl
         (&["health"], ["--http", away.as_str()], 4),
     ] {
         let output = rookery(&[args, &place].concat(), "");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{args:?}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
     }
 }
 
@@ -98,13 +98,13 @@ fn a_program_reads_back_what_it_wrote() {
     let lines = String::from_utf8(read.stdout).unwrap();
     let records: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(records.iter().all(|record| record["timestamp"].as_i64() > Some(0)), "{lines}");
-    let told = |record: &Value| ["topic", "partition", "offset", "key", "value"].map(|field| record[field].clone());
-    let told: Vec<_> = records.iter().map(told).collect();
+    let printed = |record: &Value| ["topic", "partition", "offset", "key", "value"].map(|field| record[field].clone());
+    let printed: Vec<_> = records.iter().map(printed).collect();
     let expected = [
         [json!("t"), json!(0), json!(0), json!("k"), json!("v")],
         [json!("t"), json!(0), json!(1), Value::Null, json!("alone")],
     ];
-    assert_eq!(told, expected);
+    assert_eq!(printed, expected);
 }
 
 #[test]
@@ -141,9 +141,9 @@ fn changes_report_their_result_as_json() {
         (&["topic", "delete", "t"], kafka, json!({ "topic": "t", "status": "deleted" })),
     ] {
         let output = rookery(&[args, &place, &["--output", "json"]].concat(), "");
-        let said = String::from_utf8_lossy(&output.stderr);
-        let told = serde_json::from_slice::<Value>(&output.stdout);
-        assert_eq!(told.unwrap_or_else(|error| panic!("{args:?}: {error}: {said}")), done, "{args:?}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        let printed = serde_json::from_slice::<Value>(&output.stdout);
+        assert_eq!(printed.unwrap_or_else(|error| panic!("{args:?}: {error}: {text}")), done, "{args:?}: {text}");
     }
 }
 
@@ -170,8 +170,8 @@ fn a_malformed_address_is_a_usage_error() {
         (["topic", "list", "--bootstrap", ","], "expected HOST:PORT"),
     ] {
         let output = rookery(&args, "");
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.code() == Some(2) && said.contains(part), "{args:?}: {said}");
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.code() == Some(2) && text.contains(part), "{args:?}: {text}");
     }
 }
 
@@ -187,8 +187,8 @@ fn a_closed_stdout_is_not_an_error() {
     };
     let ends_quietly = |mut process: std::process::Child, what: &str| {
         let status = cluster.until(&format!("{what} ends"), || process.try_wait().unwrap());
-        let said = std::io::read_to_string(process.stderr.take().unwrap()).unwrap();
-        assert!(status.success() && said.is_empty(), "{what}: {status}: {said}");
+        let text = std::io::read_to_string(process.stderr.take().unwrap()).unwrap();
+        assert!(status.success() && text.is_empty(), "{what}: {status}: {text}");
     };
     let http = format!("http://127.0.0.1:{}", cluster.nodes[0].http);
     for args in [
@@ -227,8 +227,8 @@ fn the_log_has_typed_numbers_and_no_warning_about_cli_variables() {
     let warned: Vec<&str> = lines.iter().filter_map(|line| line["variable"].as_str()).collect();
     assert_eq!(warned, ["ROOKERY_SERVICE_HOST"]);
     for field in ["node", "broker", "epoch"] {
-        let said: Vec<_> = lines.iter().map(|line| &line[field]).filter(|value| !value.is_null()).collect();
-        assert!(!said.is_empty() && said.iter().all(|value| value.is_number()), "{field}: {said:?}");
+        let text: Vec<_> = lines.iter().map(|line| &line[field]).filter(|value| !value.is_null()).collect();
+        assert!(!text.is_empty() && text.iter().all(|value| value.is_number()), "{field}: {text:?}");
     }
 }
 
@@ -249,14 +249,14 @@ fn config_group_and_health_commands_show_and_change_the_state() {
     assert!(kafka(&["config", "get", "topic", "t"]).1.contains("no configs are set"));
     let loss = "rookery: retention.ms=3600000 means 1 hour\n\
                 rookery: changing retention.ms from 604800000 to 3600000 deletes records older than 1 hour\n";
-    let (is_set, said) =
+    let (is_set, text) =
         kafka(&["config", "set", "topic", "t", "retention.ms=3600000", "cleanup.policy=delete", "--yes"]);
-    assert!(is_set && said.starts_with(loss), "{said}");
+    assert!(is_set && text.starts_with(loss), "{text}");
     let (_, set) = kafka(&["config", "get", "topic", "t", "--output", "json"]);
     let set: Value = serde_json::from_str(&set).unwrap();
     assert_eq!((&set[0]["name"], &set[1]["value"]), (&"cleanup.policy".into(), &"3600000".into()));
-    let (is_set, said) = kafka(&["config", "set", "topic", "t", "retention.ms=soon"]);
-    assert!(!is_set && said.contains("INVALID_CONFIG"), "{said}");
+    let (is_set, text) = kafka(&["config", "set", "topic", "t", "retention.ms=soon"]);
+    assert!(!is_set && text.contains("INVALID_CONFIG"), "{text}");
     assert!(kafka(&["config", "unset", "topic", "t", "retention.ms", "cleanup.policy"]).0);
     assert!(kafka(&["config", "get", "topic", "t"]).1.contains("no configs are set"));
     assert!(kafka(&["topic", "describe", "t"]).1.contains("durability fsync"));
@@ -267,8 +267,8 @@ fn config_group_and_health_commands_show_and_change_the_state() {
 
     cluster.until("an offset is committed", || (cluster.commit_offset(0, "t", 9) == "NONE").then_some(()));
     assert!(admin(&["group", "list"]).1.contains("EMPTY"));
-    let (is_set, said) = kafka(&["group", "reset", "g", "t", "--to", "latest", "--dry-run"]);
-    assert!(is_set && said.contains("nothing was changed"), "{said}");
+    let (is_set, text) = kafka(&["group", "reset", "g", "t", "--to", "latest", "--dry-run"]);
+    assert!(is_set && text.contains("nothing was changed"), "{text}");
     assert!(admin(&["group", "describe", "g"]).1.lines().any(|line| line.contains("t-0") && line.contains(" 9 ")));
     let reset = cluster.rookery(&["group", "reset", "g", "t", "--to", "earliest", "--output", "json"], "");
     let reset: Value = serde_json::from_slice(&reset.stdout).unwrap();
@@ -294,8 +294,8 @@ fn config_group_and_health_commands_show_and_change_the_state() {
     let data = tempfile::tempdir().unwrap();
     let data = data.path().to_str().unwrap();
     let listener = http.trim_start_matches("http://");
-    let (is_fit, said) = send(&["doctor", "--data-dir", data, "--http", listener], &[]);
-    assert!(is_fit && said.contains("all voters are up") && said.contains("are in sync"), "{said}");
-    assert!(said.contains(&format!("in sync with {http}")), "{said}");
+    let (is_fit, text) = send(&["doctor", "--data-dir", data, "--http", listener], &[]);
+    assert!(is_fit && text.contains("all voters are up") && text.contains("are in sync"), "{text}");
+    assert!(text.contains(&format!("in sync with {http}")), "{text}");
     assert!(send(&["completions", "bash"], &[]).1.contains("_rookery()"));
 }

@@ -13,7 +13,7 @@ const ROUNDS: usize = 3;
 /// Method, path, body.
 type Request<'a> = (&'a str, &'a str, String);
 /// The status, and the JSON objects.
-type Answer = (u16, Vec<Value>);
+type Response = (u16, Vec<Value>);
 
 /// Creates, changes and deletes a topic `contested` that is not there before or after.
 pub fn one_of_two_wins(cluster: &Cluster) {
@@ -35,10 +35,10 @@ pub fn one_of_two_wins(cluster: &Cluster) {
             let partitions = [json!({ "topic": "contested", "partition": 0, "replicas": replicas })];
             ("POST", "/admin/v1/reassignments", json!({ "partitions": partitions }).to_string())
         };
-        made_or_refused(&at_once([move_to([1, 2]), move_to([3, 2])]));
+        assert_succeeded_or_conflict(&at_once([move_to([1, 2]), move_to([3, 2])]));
         cluster.until("its replicas are where one of the two wanted them", || {
             let replicas = same_everywhere(cluster, |i| replicas(cluster, i));
-            [[1, 2], [3, 2]].iter().any(|wanted| replicas == wanted).then_some(())
+            [[1, 2], [3, 2]].iter().any(|expected| replicas == expected).then_some(())
         });
 
         // As in Kafka, both config changes succeed, and the later one wins.
@@ -64,16 +64,16 @@ pub fn one_of_two_wins(cluster: &Cluster) {
     for _ in 0..ROUNDS {
         let change = |what: &'static str| ("POST", what, node.to_string());
         let (add, remove) = ("/admin/v1/quorum/add", "/admin/v1/quorum/remove");
-        made_or_refused(&at_once([change(add), change(remove)]));
+        assert_succeeded_or_conflict(&at_once([change(add), change(remove)]));
         let voters = same_everywhere(cluster, |i| cluster.view(i).unwrap()["quorum"]["voters"].clone());
         assert!([2, 3].contains(&voters.as_array().unwrap().len()), "{voters}");
-        let (status, told) = apis[0].request("POST", add, &node.to_string());
-        assert_eq!(status, 200, "{told:?}");
+        let (status, error_body) = apis[0].request("POST", add, &node.to_string());
+        assert_eq!(status, 200, "{error_body:?}");
     }
 }
 
 /// Each node gets one of the requests.
-fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Answer; 2] {
+fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Response; 2] {
     let together = Barrier::new(2);
     let send = |api: &Api, (method, path, body): Request<'_>| {
         together.wait();
@@ -86,18 +86,18 @@ fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Answer; 2] {
 }
 
 /// Returns the index of the request that succeeded. The other must fail with the error `refusal`.
-fn winner(answers: &[Answer; 2], refusal: &str) -> usize {
-    let won = answers.iter().position(|(status, _)| *status < 300);
-    let won = won.unwrap_or_else(|| panic!("nobody won: {answers:?}"));
-    let (status, told) = &answers[1 - won];
-    assert!(*status == 400 && told[0]["kafka_error"] == refusal, "{answers:?}");
+fn winner(responses: &[Response; 2], refusal: &str) -> usize {
+    let won = responses.iter().position(|(status, _)| *status < 300);
+    let won = won.unwrap_or_else(|| panic!("nobody won: {responses:?}"));
+    let (status, error_body) = &responses[1 - won];
+    assert!(*status == 400 && error_body[0]["kafka_error"] == refusal, "{responses:?}");
     won
 }
 
 /// Asserts that both requests succeeded, or that one did and the other got 409 Conflict.
-fn made_or_refused(answers: &[Answer; 2]) {
-    let statuses = answers.each_ref().map(|(status, _)| *status);
-    assert!(matches!(statuses, [200, 200 | 409] | [409, 200]), "{answers:?}");
+fn assert_succeeded_or_conflict(responses: &[Response; 2]) {
+    let statuses = responses.each_ref().map(|(status, _)| *status);
+    assert!(matches!(statuses, [200, 200 | 409] | [409, 200]), "{responses:?}");
 }
 
 /// Where partition 0 of `contested` has replicas, as a node tells clients.

@@ -34,7 +34,7 @@ fn fill(cluster: &Cluster, topic: &str, from: usize, mut until: impl FnMut() -> 
 
 const NO_WATERMARKS: &[&str] = &["--set", "log.dirs.free.bytes.soft=0", "--set", "log.dirs.free.bytes.hard=0"];
 
-fn says(cluster: &Cluster, i: usize, part: &str) -> bool {
+fn reports(cluster: &Cluster, i: usize, part: &str) -> bool {
     cluster.not_ready(i).is_some_and(|why| why.contains(part))
 }
 
@@ -56,15 +56,15 @@ fn growing_a_full_volume_makes_the_cluster_healthy_without_a_restart() {
     cluster.launch_all();
     cluster.rookery(&["topic", "create", "big", "--partitions", "3"], "");
     disk.ballast(64);
-    let written = fill(&cluster, "big", 0, || says(&cluster, 0, "full"));
+    let written = fill(&cluster, "big", 0, || reports(&cluster, 0, "full"));
     disk.grow(768);
     cluster.until("it is healthy", || cluster.admin(&["health", "--cluster", "--fail-on", "at-risk"]).0.then_some(()));
     assert_eq!(cluster.consume("big"), lines(0..written));
 }
 
 /// One of three disks fills up with the topic `big`, and an operator frees space with the command
-/// `makes_room`.
-fn fills_up_until(makes_room: &[&str]) {
+/// `frees_space`.
+fn fills_up_until(frees_space: &[&str]) {
     let Some(disk) = SmallDisk::new(192) else { return };
     let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     disk.place(&cluster.data_dir(0));
@@ -80,7 +80,7 @@ fn fills_up_until(makes_room: &[&str]) {
     cluster.until("it leads as others do", || leads(&cluster, "kept").then_some(()));
     cluster.produce("kept", 0..500);
 
-    let written = fill(&cluster, "big", 0, || says(&cluster, 0, "nearly full") || says(&cluster, 0, "is full"));
+    let written = fill(&cluster, "big", 0, || reports(&cluster, 0, "nearly full") || reports(&cluster, 0, "is full"));
     cluster.until("others lead", || (!leads(&cluster, "kept") && !leads(&cluster, "big")).then_some(()));
     // The disk may be full only briefly: once the data in memory is flushed, there can be space for
     // more.
@@ -94,7 +94,7 @@ fn fills_up_until(makes_room: &[&str]) {
     assert_eq!(cluster.consume("big"), lines(0..written));
     assert_eq!(cluster.consume("kept"), expected(1000));
 
-    cluster.rookery(makes_room, "");
+    cluster.rookery(frees_space, "");
     cluster.wait_ready(0); // in the same process
     cluster.wait_in_sync(1);
     cluster.until("it leads again", || leads(&cluster, "kept").then_some(()));
@@ -122,7 +122,7 @@ fn a_node_alone_with_a_disk_nearly_full_refuses_records_and_does_everything_else
             true => written = chunk.end,
             false => unknown = chunk,
         }
-        says(&cluster, 0, "full").then_some(())
+        reports(&cluster, 0, "full").then_some(())
     });
     assert_eq!(cluster.produce_once(0, "kept", 0), "KAFKA_STORAGE_ERROR");
     assert_eq!(cluster.consume("kept").len(), 501, "what was written is read");
@@ -239,7 +239,7 @@ fn a_store_on_a_full_disk_releases_its_reserve_and_serves() {
     });
     let serves = |cluster: &Cluster| {
         cluster.wait_for_reason(0, "its reserve file is released");
-        cluster.until("it is online", || (!says(cluster, 0, "offline")).then_some(()));
+        cluster.until("it is online", || (!reports(cluster, 0, "offline")).then_some(()));
         // `consume` also waits until the node listens.
         assert_eq!(cluster.consume("kept"), expected(500));
         let error = || cluster.produce_once(0, "kept", 0);
@@ -341,9 +341,9 @@ fn metadata_changes_fill_the_disk(roles: &[Role], stores: &[&str]) {
     let mut changes = 0;
     while reserve.exists() {
         let (config, value) = ("leader.replication.throttled.replicas", format!("{value},0:{changes}"));
-        let answer = alter(broker, (TOPIC, "kept"), config, &value);
+        let response = alter(broker, (TOPIC, "kept"), config, &value);
         changes += 1;
-        assert!(changes < 2000, "never full: {answer:?}");
+        assert!(changes < 2000, "never full: {response:?}");
     }
     let log = || std::fs::read_to_string(cluster.log(0)).unwrap();
     let store = cluster.until("it is online again", || {
@@ -492,12 +492,12 @@ fn a_full_quota_is_a_full_disk() {
     }
     cluster.produce("kept", 0..100);
     let fill = |cluster: &Cluster| {
-        let is_full = || says(cluster, 0, "is full") || says(cluster, 0, "nearly full");
+        let is_full = || reports(cluster, 0, "is full") || reports(cluster, 0, "nearly full");
         cluster.until("the node reports a full disk", || {
             produce_megabytes(cluster, "big");
             is_full().then_some(())
         });
-        cluster.until("the store is open", || (is_full() && !says(cluster, 0, "offline")).then_some(()));
+        cluster.until("the store is open", || (is_full() && !reports(cluster, 0, "offline")).then_some(()));
     };
     fill(&cluster);
     assert_eq!(cluster.consume("kept"), expected(100));

@@ -266,8 +266,8 @@ impl Cluster {
     pub fn not_ready(&self, i: usize) -> Option<String> {
         let url = self.url(i, "/health/ready");
         match self.anonymous_agent().get(&url).config().http_status_as_error(false).build().call() {
-            Ok(answer) if answer.status().is_success() => None,
-            Ok(mut answer) => Some(answer.body_mut().read_to_string().unwrap()),
+            Ok(reply) if reply.status().is_success() => None,
+            Ok(mut reply) => Some(reply.body_mut().read_to_string().unwrap()),
             Err(error) => Some(error.to_string()),
         }
     }

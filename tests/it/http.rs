@@ -37,10 +37,10 @@ impl Api {
         let request = if body.is_empty() { request } else { request.header("content-type", "application/json") };
         let agent = agent();
         let request = agent.configure_request(request.body(body).unwrap()).http_status_as_error(false);
-        let mut answer = agent.run(request.build()).unwrap();
-        let text = answer.body_mut().read_to_string().unwrap();
+        let mut response = agent.run(request.build()).unwrap();
+        let text = response.body_mut().read_to_string().unwrap();
         let objects = serde_json::Deserializer::from_str(&text).into_iter().collect::<Result<_, _>>();
-        (answer.status().as_u16(), objects.unwrap_or_else(|_| panic!("{method} {path}: {text}")))
+        (response.status().as_u16(), objects.unwrap_or_else(|_| panic!("{method} {path}: {text}")))
     }
 
     /// Gets a resource, which must exist.
@@ -185,7 +185,7 @@ fn records(api: &Api) {
     let stream =
         (0..50).map(|n| json!({ "partition_id": 0, "value": { "type": "STRING", "data": value(n) } }).to_string());
     let (_, responses) = api.request("POST", "/topics/orders/records", &stream.collect::<String>());
-    let codes: Vec<_> = responses.iter().map(|answer| answer["error_code"].as_u64().unwrap()).collect();
+    let codes: Vec<_> = responses.iter().map(|response| response["error_code"].as_u64().unwrap()).collect();
     let expected: Vec<u64> = (0..50).map(|n| if n == 7 { 413 } else { 200 }).collect();
     assert_eq!(codes, expected);
     let read = api.all("/topics/orders/partitions/0/records?limit=20", "value");

@@ -47,8 +47,8 @@ pub fn unread<R: Request>(port: u16, version: i16, request: &R, times: usize) ->
 
 /// Sends a fetch for the whole topic, and never reads the response.
 fn slow_consumer(port: u16) -> TcpStream {
-    let wanted = FetchPartition { partition_max_bytes: 64 << 20, ..Default::default() };
-    let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![wanted], ..Default::default() }];
+    let fetch_partition = FetchPartition { partition_max_bytes: 64 << 20, ..Default::default() };
+    let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![fetch_partition], ..Default::default() }];
     unread(port, 12, &FetchRequest { max_bytes: 64 << 20, topics, ..Default::default() }, 1)
 }
 
@@ -284,16 +284,19 @@ fn unread_large_responses_count_against_the_budget() {
 fn decoded_requests_use_bounded_memory() {
     let (cluster, port) = node_with_large_offsets();
     cluster.leader("t", &(PARTITIONS - 1).to_string());
-    let wanted = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
-    let topics =
-        vec![FetchTopic { topic: "t".into(), partitions: (0..PARTITIONS).map(wanted).collect(), ..Default::default() }];
+    let fetch_partition = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topics = vec![FetchTopic {
+        topic: "t".into(),
+        partitions: (0..PARTITIONS).map(fetch_partition).collect(),
+        ..Default::default()
+    }];
     let poll = FetchRequest { max_wait_ms: 300_000, min_bytes: 1, max_bytes: 1 << 20, topics, ..Default::default() };
     let partition_data = vec![PartitionProduceData { index: 0, records: None }; 8000];
     let topic_data = vec![TopicProduceData { name: "none".into(), partition_data, ..Default::default() }];
     let empty = ProduceRequest { acks: -1, topic_data, ..Default::default() };
     let _polls: Vec<TcpStream> = (0..300).map(|_| unread(port, 4, &poll, 1)).collect();
     // The produce responses queue behind fetches of partition 1, which this test never writes to.
-    let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![wanted(1)], ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "t".into(), partitions: vec![fetch_partition(1)], ..Default::default() }];
     let narrow = FetchRequest { topics, ..poll.clone() };
     let mut producers: Vec<TcpStream> = (0..60).map(|_| unread(port, 4, &narrow, 1)).collect();
     let frame = request_frame(&empty, 9, 2, None).unwrap().into_bytes();

@@ -34,8 +34,8 @@ fn create_with_one_record(cluster: &Cluster, topic: &str, partitions: i32, bytes
 }
 
 fn fetch_request(topic: &str, partitions: i32) -> FetchRequest {
-    let wanted = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
-    let partitions = (0..partitions).map(wanted).collect();
+    let fetch_partition = |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
+    let partitions = (0..partitions).map(fetch_partition).collect();
     let topics = vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }];
     FetchRequest { max_bytes: 50 << 20, topics, ..Default::default() }
 }

@@ -144,11 +144,11 @@ impl Cluster {
 
     fn register(&mut self, id: i32, directories: &[(DirectoryId, DirectoryState)]) -> ControllerResult {
         let request = self.registration(id, directories);
-        let answer = self.request(ControllerRequest::RegisterBroker(request));
-        if let Ok(ControllerResponse::RegisterBroker { epoch }) = answer {
+        let reply = self.request(ControllerRequest::RegisterBroker(request));
+        if let Ok(ControllerResponse::RegisterBroker { epoch }) = reply {
             self.epochs.insert(NodeId(id), epoch);
         }
-        answer
+        reply
     }
 
     fn start(&mut self, id: i32) {
@@ -274,10 +274,10 @@ fn requests_and_errors_round_trip_through_the_peer_encoding() {
     let request = ControllerRequest::RegisterBroker(request);
     let bytes = rmp_serde::to_vec_named(&request).expect("encodes");
     assert_eq!(rmp_serde::from_slice::<ControllerRequest>(&bytes).expect("decodes"), request);
-    let answer: ControllerResult =
+    let reply: ControllerResult =
         Err(ControllerError::StaleBrokerEpoch { id: NodeId(1), current: BrokerEpoch(3), given: BrokerEpoch(2) });
-    let bytes = rmp_serde::to_vec_named(&answer).expect("encodes");
-    assert_eq!(rmp_serde::from_slice::<ControllerResult>(&bytes).expect("decodes"), answer);
+    let bytes = rmp_serde::to_vec_named(&reply).expect("encodes");
+    assert_eq!(rmp_serde::from_slice::<ControllerResult>(&bytes).expect("decodes"), reply);
 }
 
 // ---- registration ----
@@ -477,14 +477,14 @@ fn duplicate_foreign_and_incompatible_registrations_and_stale_epochs_are_refused
     assert_eq!(cluster.register(1, &online(1)), Err(ControllerError::DuplicateBrokerRegistration(NodeId(1))));
     let mut foreign = cluster.registration(3, &online(3));
     foreign.cluster_id = ClusterId(Uuid::from_u128(1));
-    let answer = cluster.request(ControllerRequest::RegisterBroker(foreign));
-    assert!(matches!(answer, Err(ControllerError::InconsistentClusterId { .. })), "{answer:?}");
+    let reply = cluster.request(ControllerRequest::RegisterBroker(foreign));
+    assert!(matches!(reply, Err(ControllerError::InconsistentClusterId { .. })), "{reply:?}");
     let copied = cluster.register(3, &online(2));
     assert!(matches!(copied, Err(ControllerError::InvalidRegistration(_))), "a copied disk: {copied:?}");
     let mut old = cluster.registration(3, &online(3));
     old.features.insert(METADATA_VERSION_FEATURE.into(), FeatureRange { min: 2, max: 3 });
-    let answer = cluster.request(ControllerRequest::RegisterBroker(old));
-    assert!(matches!(answer, Err(ControllerError::UnsupportedVersion(_))), "{answer:?}");
+    let reply = cluster.request(ControllerRequest::RegisterBroker(old));
+    assert!(matches!(reply, Err(ControllerError::UnsupportedVersion(_))), "{reply:?}");
     cluster.fence(1);
     cluster.register(1, &online(1)).expect("the old incarnation is fenced");
     let stale = cluster.beat(1, |beat| beat.epoch = BrokerEpoch(beat.epoch.0 - 1));
@@ -582,7 +582,7 @@ fn sessions_do_not_age_while_the_controller_has_no_lease() {
 fn a_controlled_shutdown_moves_leaderships_before_the_broker_may_stop() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
-    let should_shut_down = |answer: ControllerResult| match answer {
+    let should_shut_down = |reply: ControllerResult| match reply {
         Ok(ControllerResponse::BrokerHeartbeat(response)) => response.should_shut_down,
         other => panic!("{other:?}"),
     };
@@ -1030,8 +1030,8 @@ fn added_partitions_follow_their_assignment_and_the_target_replication_factor() 
     };
     let refusals: [&[&[i32]]; 5] = [&[], &[&[1]], &[&[1, 2, 3, 4]], &[&[1, 9]], &[&[1, 2], &[1, 2]]];
     for refused in refusals {
-        let answer = grow(2, Some(refused));
-        assert!(matches!(answer, Err(ControllerError::InvalidReplicaAssignment(_))), "{refused:?}: {answer:?}");
+        let reply = grow(2, Some(refused));
+        assert!(matches!(reply, Err(ControllerError::InvalidReplicaAssignment(_))), "{refused:?}: {reply:?}");
     }
     assert!(matches!(grow(i32::MAX, None), Err(ControllerError::PolicyViolation(_))));
     assert!(matches!(grow(-1, None), Err(ControllerError::InvalidPartitions(_))));
@@ -1080,15 +1080,15 @@ fn requests_of_one_batch_see_each_other() {
     let mut batch = Batch::new(Author { controller: NodeId(1), term: 1, unix_ms: 0 }, cluster.image.clone());
     let create =
         ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![named("t", 1, 3)], validate_only: false });
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for request in [&create, &create] {
         match cluster.controller.handle(&mut batch, request, cluster.now) {
-            Ok(ControllerResponse::CreateTopics(results)) => answers.extend(results),
+            Ok(ControllerResponse::CreateTopics(results)) => responses.extend(results),
             other => panic!("{other:?}"),
         }
     }
-    assert!(answers[0].is_ok());
-    assert_eq!(answers[1], Err(ControllerError::TopicAlreadyExists("t".into())));
+    assert!(responses[0].is_ok());
+    assert_eq!(responses[1], Err(ControllerError::TopicAlreadyExists("t".into())));
     let (broker, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
     let allocate = ControllerRequest::AllocateProducerIds { broker, epoch };
     let blocks: Vec<ControllerResult> =

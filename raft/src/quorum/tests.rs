@@ -56,14 +56,14 @@ fn simulate_seed(seed: u64, scenario: impl Future<Output = ()>) {
 
 /// The network: the running nodes, and the links that are cut.
 #[derive(Default)]
-struct Hub {
+struct TestNetwork {
     running: Mutex<BTreeMap<NodeId, Voter>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     latency: Mutex<Latency>,
     /// Nodes that support only the first level.
     outdated: Mutex<BTreeSet<NodeId>>,
     /// The number of vote requests that each node has sent.
-    asked_for_votes: Mutex<BTreeMap<NodeId, usize>>,
+    vote_requests: Mutex<BTreeMap<NodeId, usize>>,
     /// Nodes whose frames are smaller than [`QUORUM_FRAME_BYTES`].
     frame_bytes: Mutex<BTreeMap<NodeId, usize>>,
     level_7_requests: AtomicUsize,
@@ -76,7 +76,7 @@ struct Hub {
 /// Takes the sender, the receiver and the request.
 type RequestFilter = Box<dyn Fn(i32, i32, &Request) -> bool + Send>;
 
-impl Hub {
+impl TestNetwork {
     fn check_frame(&self, to: NodeId, frame: &Bytes) -> Result<(), TransportError> {
         let limit = self.frame_bytes.lock().get(&to).copied().unwrap_or(QUORUM_FRAME_BYTES);
         if frame.len() > limit { Err(TransportError::Lost("the frame is too large".into())) } else { Ok(()) }
@@ -110,7 +110,7 @@ impl Latency {
 
 struct Wire {
     from: NodeId,
-    hub: Arc<Hub>,
+    network: Arc<TestNetwork>,
 }
 
 impl QuorumTransport for Wire {
@@ -122,37 +122,37 @@ impl QuorumTransport for Wire {
     ) -> BoxFuture<'a, Result<Bytes, TransportError>> {
         async move {
             let (_, mut reader) = Envelope::open(request.clone()).expect("an envelope");
-            let asks = Request::decode(&mut reader);
-            if reader.finish().is_err() || matches!(asks, Ok(Request::Poll(..) | Request::FetchAfter { .. })) {
-                self.hub.level_7_requests.fetch_add(1, Ordering::Relaxed);
+            let decoded = Request::decode(&mut reader);
+            if reader.finish().is_err() || matches!(decoded, Ok(Request::Poll(..) | Request::FetchAfter { .. })) {
+                self.network.level_7_requests.fetch_add(1, Ordering::Relaxed);
             }
-            if matches!(asks, Ok(Request::Vote { .. })) {
-                *self.hub.asked_for_votes.lock().entry(self.from).or_default() += 1;
+            if matches!(decoded, Ok(Request::Vote { .. })) {
+                *self.network.vote_requests.lock().entry(self.from).or_default() += 1;
             }
-            let latency = *self.hub.latency.lock();
+            let latency = *self.network.latency.lock();
             latency.travel().await;
-            let lost = |from, to| self.hub.cut.lock().contains(&(from, to));
+            let lost = |from, to| self.network.cut.lock().contains(&(from, to));
             let is_dropped =
-                |request| self.hub.drops.lock().as_ref().is_some_and(|drops| drops(self.from.0, to.0, request));
+                |request| self.network.drops.lock().as_ref().is_some_and(|drops| drops(self.from.0, to.0, request));
             if lost(self.from, to) || asks.as_ref().is_ok_and(is_dropped) {
                 std::future::pending::<()>().await; // packets are dropped silently
             }
-            self.hub.check_frame(to, &request)?;
-            let voter = self.hub.running.lock().get(&to).cloned();
+            self.network.check_frame(to, &request)?;
+            let voter = self.network.running.lock().get(&to).cloned();
             let voter = voter.ok_or_else(|| TransportError::Unreachable("connection refused".into()))?;
-            let reply = if asks == Ok(Request::Features) && self.hub.outdated.lock().contains(&to) {
+            let reply = if asks == Ok(Request::Features) && self.network.outdated.lock().contains(&to) {
                 Reply::Features(crate::image::first_release_features().into_iter().collect()).seal()
             } else {
                 voter.handle(request).await
             };
             if matches!(Reply::open(reply.clone()), Ok(Reply::Forked(_))) {
-                self.hub.forks.fetch_add(1, Ordering::Relaxed);
+                self.network.forks.fetch_add(1, Ordering::Relaxed);
             }
             latency.travel().await;
             if lost(to, self.from) {
                 std::future::pending::<()>().await;
             }
-            self.hub.check_frame(self.from, &reply)?;
+            self.network.check_frame(self.from, &reply)?;
             Ok(reply)
         }
         .boxed()
@@ -183,7 +183,7 @@ struct Machine {
 }
 
 struct Cluster {
-    hub: Arc<Hub>,
+    network: Arc<TestNetwork>,
     machines: BTreeMap<NodeId, Machine>,
     next_directory: u128,
     /// Nodes 1 to `listed` are the configured voters.
@@ -203,7 +203,7 @@ const KEY: &str = "log.retention.ms";
 impl Cluster {
     fn new(n: i32) -> Self {
         let machines = BTreeMap::new();
-        let mut cluster = Self { hub: Arc::default(), machines, next_directory: 100, listed: n, tune: |_| () };
+        let mut cluster = Self { network: Arc::default(), machines, next_directory: 100, listed: n, tune: |_| () };
         for i in 1..=n {
             let machine =
                 Machine { directory: i as u128, disk: MemoryDisk::new(), snapshots: MemorySnapshots::default() };
@@ -260,12 +260,12 @@ impl Cluster {
             config,
             storage: Box::new(machine.disk.open()),
             snapshots: Arc::new(machine.snapshots.clone()),
-            transport: Arc::new(Wire { from: NodeId(i), hub: self.hub.clone() }),
+            transport: Arc::new(Wire { from: NodeId(i), network: self.network.clone() }),
             publishers: vec![Arc::new(Recorder::default())],
             controller: Controller::new(ControllerConfig::default(), Rt::thread_rng().random()),
         };
         let voter = Voter::start(parts).await.expect("starts");
-        self.hub.running.lock().insert(NodeId(i), voter.clone());
+        self.network.running.lock().insert(NodeId(i), voter.clone());
         voter
     }
 
@@ -274,7 +274,7 @@ impl Cluster {
         let me = QuorumNodeId { node_id: NodeId(9), directory_id: DirectoryId(Uuid::from_u128(9)) };
         let mut config = ObserverConfig::new(me, self.voters(), cluster_id);
         config.execution = StorageExecution::Inline;
-        let wire = Arc::new(Wire { from: NodeId(9), hub: self.hub.clone() });
+        let wire = Arc::new(Wire { from: NodeId(9), network: self.network.clone() });
         let recorder: Arc<dyn MetadataPublisher> = Arc::new(Recorder::default());
         let snapshots = Arc::new(MemorySnapshots::default());
         MetadataObserver::start(config, wire, snapshots, MetadataImage::empty(), vec![recorder])
@@ -283,7 +283,7 @@ impl Cluster {
     /// Cuts the power of a node.
     async fn kill(&self, i: i32) {
         self.machines[&NodeId(i)].disk.crash();
-        let voter = self.hub.running.lock().remove(&NodeId(i));
+        let voter = self.network.running.lock().remove(&NodeId(i));
         if let Some(voter) = voter {
             voter.stop().await;
         }
@@ -298,11 +298,11 @@ impl Cluster {
     }
 
     fn voter(&self, i: i32) -> Voter {
-        self.hub.running.lock()[&NodeId(i)].clone()
+        self.network.running.lock()[&NodeId(i)].clone()
     }
 
     fn running(&self) -> Vec<Voter> {
-        self.hub.running.lock().values().cloned().collect()
+        self.network.running.lock().values().cloned().collect()
     }
 
     /// Waits for a condition, on virtual time.
@@ -364,12 +364,12 @@ impl Cluster {
     /// Registers a broker, and sends its heartbeats for as long as it is among `alive`.
     async fn start_broker(&self, id: NodeId, alive: &Arc<Mutex<BTreeSet<NodeId>>>) {
         let image = self.voter(self.active().await).image();
-        let life = Uuid::from_u128(id.0 as u128);
-        let directory = Directory { id: DirectoryId(life), state: DirectoryState::Online };
+        let unique_id = Uuid::from_u128(id.0 as u128);
+        let directory = Directory { id: DirectoryId(unique_id), state: DirectoryState::Online };
         let registration = RegisterBrokerRequest {
             cluster_id: image.cluster.cluster_id().expect("formed"),
             id,
-            incarnation: IncarnationId(life),
+            incarnation: IncarnationId(unique_id),
             previous_epoch: BrokerEpoch::UNKNOWN,
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
@@ -391,10 +391,10 @@ impl Cluster {
             panic!("not a registration response");
         };
         alive.lock().insert(id);
-        let (hub, alive) = (self.hub.clone(), alive.clone());
+        let (network, alive) = (self.network.clone(), alive.clone());
         drop(Rt::spawn(async move {
             while alive.lock().contains(&id) {
-                let active = hub.running.lock().values().find(|v| v.is_active()).cloned();
+                let active = network.running.lock().values().find(|v| v.is_active()).cloned();
                 if let Some(voter) = active {
                     let heartbeat = BrokerHeartbeatRequest {
                         id,
@@ -414,19 +414,19 @@ impl Cluster {
 
     fn set_latency(&self, one_way: (u64, u64), late: u64) {
         let ms = Duration::from_millis;
-        *self.hub.latency.lock() = Latency { one_way: (ms(one_way.0), ms(one_way.1)), late: ms(late) };
+        *self.network.latency.lock() = Latency { one_way: (ms(one_way.0), ms(one_way.1)), late: ms(late) };
         wake_late(ms(late));
     }
 
     /// Cuts the links between a node and all others, in both directions.
     fn cut_off(&self, i: i32) {
         for other in self.machines.keys().filter(|id| id.0 != i) {
-            self.hub.cut.lock().extend([(NodeId(i), *other), (*other, NodeId(i))]);
+            self.network.cut.lock().extend([(NodeId(i), *other), (*other, NodeId(i))]);
         }
     }
 
     fn restore_links(&self) {
-        self.hub.cut.lock().clear();
+        self.network.cut.lock().clear();
     }
 
     /// Samples the active controller every 5 ms for `seconds`.
@@ -660,7 +660,7 @@ fn a_wiped_voter_rejoins_although_the_leader_dies_while_adding_it() {
 
         // The leader reaches only the wiped node, so no other voter gets the membership entry.
         for other in (1..=5).filter(|i| *i != leader && *i != wiped) {
-            cluster.hub.cut.lock().extend([(NodeId(leader), NodeId(other)), (NodeId(other), NodeId(leader))]);
+            cluster.network.cut.lock().extend([(NodeId(leader), NodeId(other)), (NodeId(other), NodeId(leader))]);
         }
         let before = cluster.voter(leader).status().log_end;
         let (leading, node) = (cluster.voter(leader), cluster.voters()[&NodeId(wiped)].clone());
@@ -669,7 +669,7 @@ fn a_wiped_voter_rejoins_although_the_leader_dies_while_adding_it() {
         cluster.kill(leader).await;
         cluster.kill(wiped).await;
         assert!(!matches!(adding.await, Ok(Ok(_))), "nothing was committed");
-        cluster.hub.cut.lock().clear();
+        cluster.network.cut.lock().clear();
         cluster.next_active(leader, term).await;
 
         // The new leader does not know the node, so it must keep observing and report the remedy.
@@ -736,12 +736,12 @@ fn all_voters_can_be_replaced_one_by_one() {
 
         // Removed voters do not campaign, although they hear no leader.
         Rt::sleep(Duration::from_secs(2)).await;
-        cluster.hub.asked_for_votes.lock().clear();
+        cluster.network.vote_requests.lock().clear();
         for (i, leader) in (1..=3).flat_map(|i| (1..=6).map(move |leader| (i, leader))) {
             cluster.voter(i).leader_is_silent(NodeId(leader));
         }
         Rt::sleep(Duration::from_secs(2)).await;
-        assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "no node requested votes");
+        assert_eq!(*cluster.network.vote_requests.lock(), BTreeMap::new(), "no node requested votes");
 
         // They observe, also after a restart, and elect no leader among themselves.
         let term = cluster.voter(cluster.active().await).status().leadership.term;
@@ -751,9 +751,9 @@ fn all_voters_can_be_replaced_one_by_one() {
         }
         cluster.write(20).await;
         cluster.agree(20).await;
-        cluster.hub.asked_for_votes.lock().clear();
+        cluster.network.vote_requests.lock().clear();
         Rt::sleep(Duration::from_secs(5)).await;
-        assert_eq!(*cluster.hub.asked_for_votes.lock(), BTreeMap::new(), "no node requested votes");
+        assert_eq!(*cluster.network.vote_requests.lock(), BTreeMap::new(), "no node requested votes");
         cluster.until_voters(&[4, 5, 6]).await;
         let active = cluster.active().await;
         assert_eq!(cluster.voter(active).status().leadership.term, term, "they cause no election");
@@ -812,8 +812,8 @@ fn a_change_of_voters_that_would_leave_no_majority_is_refused() {
         cluster.kill(dead).await;
         Rt::sleep(Duration::from_secs(3)).await;
         let refused = cluster.voter(cluster.active().await).remove_voter(cluster.id(alive)).await;
-        let said = refused.expect_err("two voters, one of them dead").to_string();
-        assert!(said.contains(&format!("node {dead} does not respond")), "{said}");
+        let refusal = refused.expect_err("two voters, one of them dead").to_string();
+        assert!(refusal.contains(&format!("node {dead} does not respond")), "{refusal}");
         cluster.write(2).await;
         // The dead voter can be removed, but never the last one.
         cluster.remove(dead).await;
@@ -1052,13 +1052,20 @@ fn an_observer_leaves_an_isolated_voter() {
         cluster.write(1).await;
         let observer = cluster.observer(None);
         cluster.until("it follows", || (value_of(&observer.image()) == Some(1)).then_some(())).await;
-        let asks = |v: &Voter| v.status().observers.contains_key(&NodeId(9));
-        let asked = cluster.running().into_iter().find(asks).expect("somebody is asked").status().me.node_id;
-        for other in cluster.voters().into_keys().filter(|id| *id != asked) {
-            cluster.hub.cut.lock().extend([(asked, other), (other, asked)]);
+        let serves_observer = |v: &Voter| v.status().observers.contains_key(&NodeId(9));
+        let serving = cluster
+            .running()
+            .into_iter()
+            .find(serves_observer)
+            .expect("a voter serves the observer")
+            .status()
+            .me
+            .node_id;
+        for other in cluster.voters().into_keys().filter(|id| *id != serving) {
+            cluster.network.cut.lock().extend([(serving, other), (other, serving)]);
         }
         loop {
-            let on_the_other_side = |v: &Voter| v.is_active() && v.status().me.node_id != asked;
+            let on_the_other_side = |v: &Voter| v.is_active() && v.status().me.node_id != serving;
             let active = || cluster.running().into_iter().find(on_the_other_side);
             let active = cluster.until("an active controller on the other side", active).await;
             if active.submit(set(2)).await.is_ok() {
@@ -1098,14 +1105,14 @@ fn a_leader_stays_inactive_after_a_leadership_transfer() {
         let term = voter.status().leadership.term;
         // The lease is still valid, and the transfer request reaches no voter.
         cluster.cut_off(old);
-        let asking = voter.clone();
-        let asked = Rt::spawn(async move { asking.transfer_leadership().await });
+        let requester = voter.clone();
+        let transfer = Rt::spawn(async move { requester.transfer_leadership().await });
         for _ in 0..100 {
             Rt::sleep(Duration::from_millis(2)).await;
             let leadership = voter.leadership().borrow().clone();
             assert!(!leadership.active && !leadership.is_controller, "{leadership:?}");
         }
-        assert!(!asked.await.expect("no panic"));
+        assert!(!transfer.await.expect("no panic"));
         cluster.restore_links();
         cluster.next_active(old, term).await;
         cluster.write(2).await;
@@ -1203,13 +1210,13 @@ fn an_isolated_leader_commits_nothing_and_its_requests_can_be_tried_again() {
         let old = cluster.active().await;
         let term = cluster.voter(old).status().leadership.term;
         for other in (1..=3).filter(|i| *i != old) {
-            cluster.hub.cut.lock().extend([(NodeId(old), NodeId(other)), (NodeId(other), NodeId(old))]);
+            cluster.network.cut.lock().extend([(NodeId(old), NodeId(other)), (NodeId(other), NodeId(old))]);
         }
         let cut_off = cluster.voter(old);
         let outcome = Rt::spawn(async move { cut_off.submit(set(666)).await });
         let new = cluster.next_active(old, term).await;
         cluster.voter(new).submit(set(2)).await.expect("the majority goes on");
-        cluster.hub.cut.lock().clear();
+        cluster.network.cut.lock().clear();
         let outcome = outcome.await.expect("no panic");
         assert!(matches!(outcome, Err(QuorumError::NotController(_))), "{outcome:?}");
         cluster.agree(2).await;
@@ -1224,7 +1231,7 @@ fn an_isolated_leader_refuses_even_a_request_that_writes_nothing() {
         let old = cluster.active().await;
         let term = cluster.voter(old).status().leadership.term;
         for other in (1..=3).filter(|i| *i != old) {
-            cluster.hub.cut.lock().extend([(NodeId(old), NodeId(other)), (NodeId(other), NodeId(old))]);
+            cluster.network.cut.lock().extend([(NodeId(old), NodeId(other)), (NodeId(other), NodeId(old))]);
         }
         cluster.next_active(old, term).await;
         // A request that writes nothing needs the lease too.
@@ -1289,7 +1296,7 @@ fn a_request_behind_a_stuck_batch_fails_when_the_lease_expires() {
         let others = (1..=3).filter(|i| *i != old);
         // With both followers down, the leader is not deposed, and its proposal stays pending.
         for other in others {
-            cluster.hub.running.lock().remove(&NodeId(other));
+            cluster.network.running.lock().remove(&NodeId(other));
         }
         let voter = cluster.voter(old);
         let open = Rt::spawn(async move { voter.submit(set(2)).await });
@@ -1437,15 +1444,15 @@ fn a_restarted_voter_elects_no_other_leader_during_the_lease() {
         cluster.agree(1).await;
         for _ in 0..10 {
             let leader = cluster.active().await;
-            let (answers, cut) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+            let (responsive, cut) = (leader % 3 + 1, (leader + 1) % 3 + 1);
             // This voter is cut off from the leader only, so it keeps campaigning.
             cluster.cut_off(cut);
-            cluster.hub.cut.lock().retain(|(a, b)| [a.0, b.0].contains(&leader));
+            cluster.network.cut.lock().retain(|(a, b)| [a.0, b.0].contains(&leader));
             let pause = Rt::thread_rng().random_range(800..1500);
             Rt::sleep(Duration::from_millis(pause)).await;
             assert_eq!(cluster.active().await, leader, "a majority answers it");
-            cluster.kill(answers).await;
-            cluster.start(answers).await;
+            cluster.kill(responsive).await;
+            cluster.start(responsive).await;
             cluster.cut_off(leader);
             cluster.watch(3).await;
             cluster.restore_links();
@@ -1464,9 +1471,9 @@ fn a_controller_with_a_lapsing_lease_still_detects_a_dead_broker() {
             let leader = cluster.active().await;
             let voter = cluster.voter(leader);
             let term = voter.status().leadership.term;
-            let (alive, lives, dies) = (Arc::default(), NodeId(8), NodeId(9));
+            let (alive, surviving, dying) = (Arc::default(), NodeId(8), NodeId(9));
             let fenced = |id| voter.image().cluster.broker(id).is_none_or(|broker| broker.fenced);
-            for id in [lives, dies] {
+            for id in [surviving, dying] {
                 cluster.start_broker(id, &alive).await;
                 cluster.until("it is unfenced", || (!fenced(id)).then_some(())).await;
             }
@@ -1479,15 +1486,15 @@ fn a_controller_with_a_lapsing_lease_still_detects_a_dead_broker() {
             for _ in 0..4000 {
                 let leadership = voter.leadership().borrow().clone();
                 assert!(leadership.is_controller && leadership.term == term, "{one_way:?}: {leadership:?}");
-                assert!(!fenced(lives) && !fenced(dies), "both send heartbeats");
+                assert!(!fenced(surviving) && !fenced(dying), "both send heartbeats");
                 lapses += u32::from(was_active && !leadership.active);
                 was_active = leadership.active;
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             println!("{one_way:?}, one away: {one_is_away}: {lapses} lapses in 20 s");
-            alive.lock().remove(&dies);
-            cluster.until("its session ends", || fenced(dies).then_some(())).await;
-            assert!(!fenced(lives));
+            alive.lock().remove(&dying);
+            cluster.until("its session ends", || fenced(dying).then_some(())).await;
+            assert!(!fenced(surviving));
             assert_eq!(voter.status().leadership.term, term);
             alive.lock().clear();
         });
@@ -1529,7 +1536,7 @@ fn stalling_leaders_do_not_cause_endless_elections() {
         assert!(terms.len() <= 8, "{terms:?}");
         // The backoff is bounded, even while the leader probes.
         let deaf = cluster.active().await;
-        cluster.hub.cut.lock().extend((1..=3).map(|other| (NodeId(other), NodeId(deaf))));
+        cluster.network.cut.lock().extend((1..=3).map(|other| (NodeId(other), NodeId(deaf))));
         let cut = tokio::time::Instant::now();
         cluster.next_active(deaf, 0).await;
         assert!(cut.elapsed() < Duration::from_secs(7), "{:?}", cut.elapsed());
@@ -1565,7 +1572,7 @@ fn a_leader_that_can_send_but_not_hear_does_not_block_the_others() {
         let old = cluster.active().await;
         let term = cluster.voter(old).status().leadership.term;
         for other in (1..=3).filter(|i| *i != old) {
-            cluster.hub.cut.lock().insert((NodeId(other), NodeId(old)));
+            cluster.network.cut.lock().insert((NodeId(other), NodeId(old)));
         }
         // With a batch in flight, which is sent again and again and renews the others' lease each
         // time.
@@ -1665,7 +1672,7 @@ impl QuorumTransport for Threads {
 
 /// Three voters with real disk threads, to test disks that hang without returning an error.
 struct OnThreads {
-    hub: Threads,
+    network: Threads,
     disks: BTreeMap<NodeId, MemoryDisk>,
     _snapshots: tempfile::TempDir,
 }
@@ -1676,7 +1683,7 @@ fn new_controller() -> Controller {
 
 impl OnThreads {
     async fn start() -> Self {
-        let (hub, snapshots) = (Threads::default(), tempfile::tempdir().expect("a directory"));
+        let (network, snapshots) = (Threads::default(), tempfile::tempdir().expect("a directory"));
         let disks: BTreeMap<NodeId, MemoryDisk> = (1..=3).map(|i| (NodeId(i), MemoryDisk::new())).collect();
         let voters: BTreeMap<NodeId, QuorumNode> = disks.keys().map(|id| (*id, QuorumNode::default())).collect();
         for (id, disk) in &disks {
@@ -1690,18 +1697,18 @@ impl OnThreads {
                 },
                 storage: Box::new(disk.open()),
                 snapshots: Arc::new(SnapshotFiles::open(snapshots.path().join(id.to_string())).expect("opens")),
-                transport: Arc::new(hub.clone()),
+                transport: Arc::new(network.clone()),
                 publishers: vec![Arc::new(Recorder::default())],
                 controller: new_controller(),
             };
             let voter = MetadataQuorum::start(parts).await.expect("starts");
-            hub.0.lock().insert(*id, voter);
+            network.0.lock().insert(*id, voter);
         }
-        Self { hub, disks, _snapshots: snapshots }
+        Self { network, disks, _snapshots: snapshots }
     }
 
     fn all(&self) -> Vec<MetadataQuorum> {
-        self.hub.0.lock().values().cloned().collect()
+        self.network.0.lock().values().cloned().collect()
     }
 
     /// Blocks the disk until the returned sender is dropped.
@@ -1819,14 +1826,14 @@ fn a_node_that_cannot_store_its_formation_fails_with_the_cause() {
         assert_eq!(cluster.voter(3).failure(), None, "its disk works, so it waits");
 
         // Another voter fails when it cannot store the proposal.
-        let failed = cluster.hub.running.lock().remove(&NodeId(1)).expect("runs");
+        let failed = cluster.network.running.lock().remove(&NodeId(1)).expect("runs");
         failed.stop().await;
         cluster.machines[&NodeId(1)].disk.set_fault(None);
         cluster.start(1).await;
         let why = cluster.until("a failure", || cluster.voter(2).failure()).await;
         assert!(why.contains("no space left"), "{why}");
 
-        let failed = cluster.hub.running.lock().remove(&NodeId(2)).expect("runs");
+        let failed = cluster.network.running.lock().remove(&NodeId(2)).expect("runs");
         failed.stop().await;
         cluster.machines[&NodeId(2)].disk.set_fault(None);
         cluster.start(2).await;
@@ -1883,7 +1890,7 @@ async fn a_voter_runs_on_threads_and_files_and_reopens_them_in_the_process() {
     let directory = tempfile::tempdir().expect("a directory");
     let disk = MemoryDisk::new();
     let me = QuorumNodeId { node_id: NodeId(1), directory_id: DirectoryId::random() };
-    let hub = Arc::new(Hub::default());
+    let network = Arc::new(TestNetwork::default());
     for round in 1..=3 {
         let voters = BTreeMap::from([(NodeId(1), QuorumNode::default())]);
         let mut config = QuorumConfig::new(me, voters, ClusterId::random());
@@ -1892,7 +1899,7 @@ async fn a_voter_runs_on_threads_and_files_and_reopens_them_in_the_process() {
             config,
             storage: Box::new(disk.open()),
             snapshots: Arc::new(SnapshotFiles::open(directory.path()).expect("opens")),
-            transport: Arc::new(Wire { from: NodeId(1), hub: hub.clone() }),
+            transport: Arc::new(Wire { from: NodeId(1), network: network.clone() }),
             publishers: Vec::new(),
             controller: Controller::new(ControllerConfig::default(), [7; 32]),
         };

@@ -17,8 +17,8 @@ fn fake(scenario: &Scenario) -> Fake {
     Fake { image: scenario.image.clone(), ..Fake::default() }
 }
 
-fn body(answer: &str) -> Value {
-    serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+fn body(reply: &str) -> Value {
+    serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
 
 /// Starts a reassignment of partition 0.
@@ -35,19 +35,19 @@ async fn a_dry_run_lists_the_reassignments_and_starts_none() {
     let mut scenario = Scenario::with_brokers(3);
     (0..4).for_each(|n| scenario.create(&format!("t{n}"), &[1, 2]));
     let json = "content-type: application/json\r\n";
-    let answer = response_from(fake(&scenario), &post_of("/admin/v1/reassignments", json, r#"{"dry_run":true}"#)).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    let moves = body(&answer);
+    let reply = response_from(fake(&scenario), &post_of("/admin/v1/reassignments", json, r#"{"dry_run":true}"#)).await;
+    assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
+    let moves = body(&reply);
     let moves = moves["moves"].as_array().unwrap();
-    assert!(!moves.is_empty() && moves.iter().any(|m| m["adding"] == json!([3])), "{answer}");
+    assert!(!moves.is_empty() && moves.iter().any(|m| m["adding"] == json!([3])), "{reply}");
     let plan =
         r#"{"dry_run":true,"bytes_per_second":1000,"partitions":[{"topic":"t1","partition":0,"replicas":[3,1]}]}"#;
-    let answer = response_from(fake(&scenario), &post_of("/admin/v1/reassignments", json, plan)).await;
+    let reply = response_from(fake(&scenario), &post_of("/admin/v1/reassignments", json, plan)).await;
     let planned = json!([{"topic": "t1", "partition": 0, "to": [3, 1], "adding": [3], "in_sync": [], "removing": [2]}]);
-    assert_eq!(body(&answer)["moves"], planned);
-    let answer = response_from(fake(&scenario), &get_of("/admin/v1/reassignments")).await;
+    assert_eq!(body(&reply)["moves"], planned);
+    let reply = response_from(fake(&scenario), &get_of("/admin/v1/reassignments")).await;
     assert_eq!(
-        body(&answer),
+        body(&reply),
         json!({"moves": [], "total": 0, "next": null, "bytes_per_second": null}),
         "nothing has begun"
     );
@@ -200,8 +200,8 @@ async fn invalid_requests_and_the_removal_of_a_broker_in_use_are_refused() {
         (get_of("/admin/v1/brokers/1").replacen("GET", "DELETE", 1), 409, "1 replica: drain it first"),
         (get_of("/admin/v1/brokers/3").replacen("GET", "DELETE", 1), 409, "broker 3 is still running"),
     ] {
-        let answer = response_from(fake(&scenario), &request).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{request}\n{answer}");
+        let reply = response_from(fake(&scenario), &request).await;
+        assert!(reply.starts_with(&format!("HTTP/1.1 {status}")) && reply.contains(part), "{request}\n{reply}");
     }
 }
 

@@ -16,9 +16,9 @@ fn cluster(topics: &[&str]) -> (Scenario, String) {
 
 async fn get(scenario: &Scenario, path: &str) -> Value {
     let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-    let answer = response_from(fake, &get_of(path)).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
-    serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+    let reply = response_from(fake, &get_of(path)).await;
+    assert!(reply.starts_with("HTTP/1.1 200"), "{path}: {reply}");
+    serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
 
 #[tokio::test]
@@ -166,12 +166,12 @@ async fn an_invalid_request_gets_an_error_that_names_its_cause() {
         (v2("orders", "json", "{}").replace("host:", "origin: http://other\r\nhost:"), 403, 403, "Origin"),
     ] {
         let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-        let answer = response_from(fake, &request).await;
+        let reply = response_from(fake, &request).await;
         let request = &request[..request.len().min(300)];
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{answer}");
-        let problem: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
+        assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{reply}");
+        let problem: Value = serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap();
         assert_eq!((&problem["error_code"], &problem["status"]), (&json!(error_code), &json!(status)), "{request}");
-        assert!(problem["message"].as_str().unwrap().contains(part), "{request}\n{answer}");
+        assert!(problem["message"].as_str().unwrap().contains(part), "{request}\n{reply}");
     }
 }
 
@@ -196,17 +196,17 @@ async fn each_invalid_record_of_a_stream_gets_its_error_in_order() {
         r#"{"valeu":{}}"#,
     ];
     let fake = Fake { image: scenario.image.clone(), ..Fake::default() };
-    let answer = response_from(fake, &stream_of(&format!("{base}/topics/orders/records"), &body.concat())).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    let answers: Vec<Value> =
-        answer.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap()).collect();
+    let reply = response_from(fake, &stream_of(&format!("{base}/topics/orders/records"), &body.concat())).await;
+    assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
+    let responses: Vec<Value> =
+        reply.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap()).collect();
     let parts =
         ["partition_id", "has no partition 9", "AVRO", "type", "value.data", "key.data", "`h`", "timestamp", "valeu"];
-    assert_eq!(answers.len(), parts.len(), "{answer}");
-    for (answer, part) in answers.iter().zip(parts) {
-        let code = answer["error_code"].as_u64().unwrap();
-        assert!(code == 400 || code == 40403, "{answer}");
-        assert!(answer["message"].as_str().unwrap().contains(part), "{part}: {answer}");
+    assert_eq!(responses.len(), parts.len(), "{reply}");
+    for (reply, part) in responses.iter().zip(parts) {
+        let code = reply["error_code"].as_u64().unwrap();
+        assert!(code == 400 || code == 40403, "{reply}");
+        assert!(reply["message"].as_str().unwrap().contains(part), "{part}: {reply}");
     }
 }
 

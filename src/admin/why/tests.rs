@@ -180,9 +180,9 @@ fn each_state_of_a_broker_is_explained() {
     scenario.kill(2);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
     assert!(why.summary.starts_with("broker 2 fenced at 12:00:00 because its connection closed"), "{}", why.summary);
-    let said = texts(&why);
-    assert!(said.starts_with("broker 2 is suspected by gossip (3 times)\nbroker 2 fenced"), "{said}");
-    assert!(said.contains("it has 1 of 2 partitions without a leader until it is back"), "{said}");
+    let explanation = texts(&why);
+    assert!(explanation.starts_with("broker 2 is suspected by gossip (3 times)\nbroker 2 fenced"), "{explanation}");
+    assert!(explanation.contains("it has 1 of 2 partitions without a leader until it is back"), "{explanation}");
     assert!(why.what_to_do.unwrap().starts_with("start broker 2, or check why the controller cannot reach node2:9192"));
     scenario.register(2, DirectoryState::Online);
     let why = broker(&scenario.scene(&[]), NodeId(2)).unwrap();
@@ -247,8 +247,8 @@ fn a_groups_health_depends_on_whether_it_consumes_its_backlog() {
     create_group_topic(&mut scenario);
     let explain = |scenario: &Scenario, state| group(&scenario.scene(&[]), "g", state).unwrap();
     let why = explain(&scenario, lagging("Empty", &[0, 40_000, 2]));
-    let said = "not consuming: it has no members, and is 40002 records behind, 40000 of them in t-1; ";
-    assert!(!why.healthy && why.summary.starts_with(said), "{}", why.summary);
+    let explanation = "not consuming: it has no members, and is 40002 records behind, 40000 of them in t-1; ";
+    assert!(!why.healthy && why.summary.starts_with(explanation), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("a consumer to join"));
     assert!(explain(&scenario, lagging("Empty", &[0, 0])).healthy);
     let follower = [1, 2, 3].into_iter().find(|id| NodeId(*id) != led_by(&scenario)).unwrap();

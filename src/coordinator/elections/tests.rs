@@ -65,17 +65,17 @@ impl Fixture {
         Ok(self.groups.fetch_offsets(request).await?[0].partitions[0].offset)
     }
 
-    /// Repeats the OffsetFetch until it returns `wanted`.
-    async fn until(&self, wanted: Result<i64, CoordinatorError>) {
+    /// Repeats the OffsetFetch until it returns `expected`.
+    async fn until(&self, expected: Result<i64, CoordinatorError>) {
         let mut last = None;
         let polling = async {
-            while last.as_ref() != Some(&wanted) {
+            while last.as_ref() != Some(&expected) {
                 self.store.commit();
                 last = Some(self.fetch().await);
                 tokio::task::yield_now().await;
             }
         };
-        assert!(tokio::time::timeout(LONG, polling).await.is_ok(), "{last:?} instead of {wanted:?}");
+        assert!(tokio::time::timeout(LONG, polling).await.is_ok(), "{last:?} instead of {expected:?}");
     }
 
     /// Retries an offset commit until it is acknowledged.

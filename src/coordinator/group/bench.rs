@@ -53,7 +53,7 @@ pub(super) struct Bench {
     pub held: bool,
     pub responses: BTreeMap<RequestId, GroupResult>,
     /// The number of failovers so far, and that number at the time of each response.
-    pub fail_overs: u64,
+    pub failovers: u64,
     pub responded_after: BTreeMap<RequestId, u64>,
     next_request: RequestId,
     seed: u64,
@@ -94,7 +94,7 @@ impl Bench {
             high_watermark: 0,
             held: false,
             responses: BTreeMap::new(),
-            fail_overs: 0,
+            failovers: 0,
             responded_after: BTreeMap::new(),
             next_request: 0,
             seed,
@@ -140,7 +140,7 @@ impl Bench {
 
     pub fn collect(&mut self) {
         for response in self.event_loop.take_responses() {
-            self.responded_after.insert(response.request, self.fail_overs);
+            self.responded_after.insert(response.request, self.failovers);
             assert!(self.responses.insert(response.request, response.result).is_none(), "two responses to one request");
         }
     }
@@ -252,7 +252,7 @@ impl Bench {
             self.log.retain(|(_, last, _)| *last < high_watermark);
         }
         self.seed += 1;
-        self.fail_overs += 1;
+        self.failovers += 1;
         let shard = GroupShard::new(Arc::new(self.config.clone()), StdRng::seed_from_u64(self.seed), &self.budget)
             .with_protocol_configs(self.protocol_configs.clone());
         let old = std::mem::replace(&mut self.event_loop, EventLoop::new(shard, self.limits.clone()));

@@ -386,7 +386,7 @@ impl World {
 
 #[test]
 fn a_classic_group_keeps_its_invariants_under_random_faults() {
-    let (mut fail_overs, mut generations, mut acknowledged, mut starts) = (0, 0, 0, 0);
+    let (mut failovers, mut generations, mut acknowledged, mut starts) = (0, 0, 0, 0);
     for seed in 0..100 {
         let mut world = World::new(seed);
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.run(400)));
@@ -394,14 +394,14 @@ fn a_classic_group_keeps_its_invariants_under_random_faults() {
             eprintln!("seed {seed}");
             std::panic::resume_unwind(panic);
         }
-        fail_overs += world.bench.fail_overs;
+        failovers += world.bench.failovers;
         generations += world.decisions.len();
         acknowledged += world.acknowledged.iter().filter(|value| **value >= 0).count();
         starts += usize::from(world.bench.log_start > 0);
     }
     // Checks that the runs exercised enough to be meaningful.
     assert!(
-        fail_overs > 500 && generations > 1000 && acknowledged > 300 && starts > 50,
-        "{fail_overs} fail-overs, {generations} generations, {acknowledged} topics, {starts} rewritten logs"
+        failovers > 500 && generations > 1000 && acknowledged > 300 && starts > 50,
+        "{failovers} failovers, {generations} generations, {acknowledged} topics, {starts} rewritten logs"
     );
 }

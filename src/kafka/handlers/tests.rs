@@ -103,7 +103,7 @@ impl Metadata for FixedMetadata {
         self.image().cluster.cluster_id()
     }
     fn submit(&self, request: ControllerRequest) -> BoxFuture<'static, Result<ControllerResponse, ControllerError>> {
-        let answer = match request {
+        let reply = match request {
             ControllerRequest::CreateTopics(request) => {
                 ControllerResponse::CreateTopics(request.topics.iter().map(|topic| created(&topic.name)).collect())
             }
@@ -142,7 +142,7 @@ impl Metadata for FixedMetadata {
             ControllerRequest::AllocateProducerIds { .. } => ControllerResponse::ProducerIds { first: 7, count: 100 },
             other => panic!("a handler asked for {other:?}"),
         };
-        ready(Ok(answer)).boxed()
+        ready(Ok(reply)).boxed()
     }
     fn submit_command(
         &self,
@@ -202,8 +202,8 @@ fn elected(of: &TopicPartition, unclean: bool) -> Result<ElectedLeader, Controll
 }
 
 /// There is one partition, and it has no reassignment in progress.
-fn reassigned(asked: &PartitionReassignment) -> Result<(), ControllerError> {
-    match (&*asked.partition.topic, asked.partition.partition, &asked.replicas) {
+fn reassigned(requested: &PartitionReassignment) -> Result<(), ControllerError> {
+    match (&*requested.partition.topic, requested.partition.partition, &requested.replicas) {
         ("t", 0, Some(_)) => Ok(()),
         ("t", 0, None) => Err(ControllerError::NoReassignmentInProgress),
         _ => Err(ControllerError::UnknownTopicOrPartition),
@@ -221,7 +221,7 @@ struct Fixture {
     /// Limits the producers that markers add.
     producer_budget: StateBudget,
     stalls: rookery_base::stalls::Stalls,
-    answered: Mutex<BTreeSet<(i16, i16)>>,
+    covered: Mutex<BTreeSet<(i16, i16)>>,
     _stop: DropGuard,
 }
 
@@ -305,7 +305,7 @@ impl Fixture {
             budget: RequestBudget::new(8 << 20),
             producer_budget,
             stalls: pool.stalls().clone(),
-            answered: Mutex::default(),
+            covered: Mutex::default(),
             _stop: stop.drop_guard(),
         }
     }
@@ -325,18 +325,18 @@ impl Fixture {
         let frame = frame.slice(4..);
         let held = self.budget.take(frame.len()).await;
         let mut handled = self.handlers.handle(&self.connection, frame, held).await;
-        self.answered.lock().insert((R::KEY as i16, version));
+        self.covered.lock().insert((R::KEY as i16, version));
         loop {
             match handled {
                 Handled::Later(later) => {
-                    let answer = tokio::time::timeout(LONG, later).await;
-                    handled = answer.unwrap_or_else(|_| panic!("{name} {version} is not answered"));
+                    let reply = tokio::time::timeout(LONG, later).await;
+                    handled = reply.unwrap_or_else(|_| panic!("{name} {version} is not answered"));
                 }
-                Handled::Reply(answer) => {
-                    let read = wire::header::read_response::<R>(answer.frame.into_bytes().slice(4..), version);
-                    let (header, answer) = read.unwrap_or_else(|error| panic!("{name} {version}: {error}"));
+                Handled::Reply(reply) => {
+                    let read = wire::header::read_response::<R>(reply.frame.into_bytes().slice(4..), version);
+                    let (header, reply) = read.unwrap_or_else(|error| panic!("{name} {version}: {error}"));
                     assert_eq!(header.correlation_id, 5);
-                    return Some(answer);
+                    return Some(reply);
                 }
                 Handled::NoReply => return None,
                 Handled::Close(why) => panic!("{name} {version}: {why}"),
@@ -347,7 +347,7 @@ impl Fixture {
     /// Sends an empty request first, then `request`.
     async fn request_after_empty<R: Request>(&self, version: i16, request: &R) -> R::Response {
         self.request(version, &R::default()).await;
-        self.request(version, request).await.expect("an answer")
+        self.request(version, request).await.expect("a response")
     }
 }
 
@@ -382,10 +382,10 @@ async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
             partition_data: vec![partition],
         };
         let request = ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
-        let answer = f.request(version, &request).await.expect("an answer");
-        let of_partition = &answer.responses[0].partition_responses[0];
+        let reply = f.request(version, &request).await.expect("a response");
+        let of_partition = &reply.responses[0].partition_responses[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
-        let reported = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
+        let reported = reply.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
         let expected =
             if version >= 10 { ((OTHER.0, 0), vec![(OTHER.0, "host-2".to_owned())]) } else { ((-1, -1), vec![]) };
         assert_eq!((of_partition.error_code, (leader, reported)), (refused, expected), "Produce {version}");
@@ -394,10 +394,10 @@ async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
         let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
         let topic = wire::fetch::FetchTopic { topic: "elsewhere".into(), topic_id: id.0, partitions: vec![partition] };
         let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics: vec![topic], ..Default::default() };
-        let answer = f.request(version, &request).await.expect("an answer");
-        let of_partition = &answer.responses[0].partitions[0];
+        let reply = f.request(version, &request).await.expect("a response");
+        let of_partition = &reply.responses[0].partitions[0];
         let leader = (of_partition.current_leader.leader_id, of_partition.current_leader.leader_epoch);
-        let reported = answer.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
+        let reported = reply.node_endpoints.iter().map(|e| (e.node_id, e.host.to_string())).collect::<Vec<_>>();
         let leader_expected = if version >= 16 { (OTHER.0, 0) } else { (-1, -1) };
         let endpoints_expected = if version >= 16 { vec![(OTHER.0, "host-2".to_owned())] } else { vec![] };
         assert_eq!(
@@ -412,8 +412,8 @@ async fn produce_and_fetch_to_a_non_leader_return_the_current_leader() {
 async fn a_topic_can_be_requested_by_id_with_an_empty_name() {
     let by_id = |id: TopicId| wire::metadata::MetadataRequestTopic { name: Some("".into()), topic_id: id.0 };
     let request = MetadataRequest { topics: Some(vec![by_id(TOPIC), by_id(OTHER_TOPIC)]), ..Default::default() };
-    let answer = Fixture::start().request(12, &request).await.expect("an answer");
-    let names: Vec<_> = answer.topics.iter().map(|topic| topic.name.as_deref()).collect();
+    let reply = Fixture::start().request(12, &request).await.expect("a response");
+    let names: Vec<_> = reply.topics.iter().map(|topic| topic.name.as_deref()).collect();
     assert_eq!(names, [Some("t"), Some("__consumer_offsets")]);
 }
 
@@ -429,32 +429,35 @@ async fn authorized_operations_are_reported_on_request() {
         include_cluster_authorized_operations: true,
         ..Default::default()
     };
-    let answer = f.request(10, &request).await.expect("an answer");
+    let reply = f.request(10, &request).await.expect("a response");
     assert_eq!(
-        (answer.topics[0].topic_authorized_operations, answer.cluster_authorized_operations),
+        (reply.topics[0].topic_authorized_operations, reply.cluster_authorized_operations),
         (on_topic, on_cluster)
     );
     let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
-    assert_eq!(f.request(2, &request).await.expect("an answer").cluster_authorized_operations, on_cluster);
+    assert_eq!(f.request(2, &request).await.expect("a response").cluster_authorized_operations, on_cluster);
     let topic = wire::describe_topic_partitions::TopicRequest { name: "t".into() };
     let request = DescribeTopicPartitionsRequest { topics: vec![topic], response_partition_limit: 9, cursor: None };
-    assert_eq!(f.request(0, &request).await.expect("an answer").topics[0].topic_authorized_operations, on_topic);
+    assert_eq!(f.request(0, &request).await.expect("a response").topics[0].topic_authorized_operations, on_topic);
 }
 
 /// Kafka returns null for an absent list and `[]` for an empty one. Some clients distinguish them.
 #[tokio::test]
 async fn null_and_empty_are_as_in_kafka() {
     let f = Fixture::start();
-    let asked = wire::metadata::MetadataRequestTopic { name: None, topic_id: Uuid::from_u128(77) };
-    let request = MetadataRequest { topics: Some(vec![asked]), ..Default::default() };
-    let topic = f.request(12, &request).await.expect("an answer").topics.remove(0);
+    let requested = wire::metadata::MetadataRequestTopic { name: None, topic_id: Uuid::from_u128(77) };
+    let request = MetadataRequest { topics: Some(vec![requested]), ..Default::default() };
+    let topic = f.request(12, &request).await.expect("a response").topics.remove(0);
     assert_eq!((topic.error_code, topic.name), (ErrorCode::UnknownTopicId.code(), None));
     for (isolation_level, aborted) in [(0, None), (1, Some(0))] {
-        let wanted = |partition| wire::fetch::FetchPartition { partition, ..Default::default() };
-        let topic =
-            wire::fetch::FetchTopic { topic: "t".into(), partitions: vec![wanted(0), wanted(9)], ..Default::default() };
+        let fetch_partition = |partition| wire::fetch::FetchPartition { partition, ..Default::default() };
+        let topic = wire::fetch::FetchTopic {
+            topic: "t".into(),
+            partitions: vec![fetch_partition(0), fetch_partition(9)],
+            ..Default::default()
+        };
         let request = FetchRequest { isolation_level, topics: vec![topic], ..Default::default() };
-        let partitions = f.request(11, &request).await.expect("an answer").responses.remove(0).partitions;
+        let partitions = f.request(11, &request).await.expect("a response").responses.remove(0).partitions;
         let found = partitions.iter().map(|p| p.aborted_transactions.as_ref().map(Vec::len));
         assert_eq!(
             found.collect::<Vec<_>>(),
@@ -463,7 +466,7 @@ async fn null_and_empty_are_as_in_kafka() {
         );
     }
     let topics = vec![wire::create_topics::CreatableTopic { name: "__cluster_metadata".into(), ..Default::default() }];
-    let refused = f.request(7, &CreateTopicsRequest { topics, ..Default::default() }).await.expect("an answer");
+    let refused = f.request(7, &CreateTopicsRequest { topics, ..Default::default() }).await.expect("a response");
     assert!(refused.topics[0].error_code != OK && refused.topics[0].configs == Some(vec![]), "{refused:?}");
 }
 
@@ -530,7 +533,7 @@ async fn metadata_that_names_a_disconnected_leader_is_delayed_for_two_seconds_at
     let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
     let mut took = Vec::new();
     for _ in 0..2 {
-        f.request(12, &request).await.expect("an answer");
+        f.request(12, &request).await.expect("a response");
         took.push(began.elapsed());
     }
     let bound = Duration::from_secs(2);
@@ -558,8 +561,8 @@ async fn delete_records_refuses_internal_compacted_unknown_and_non_leader_partit
         named("not there", vec![partition(0, 0)]),
         named("t", vec![partition(0, 1)]),
     ];
-    let answer = f.request(2, &DeleteRecordsRequest { topics, timeout_ms: 5000 }).await.expect("an answer");
-    let results = answer.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)));
+    let reply = f.request(2, &DeleteRecordsRequest { topics, timeout_ms: 5000 }).await.expect("a response");
+    let results = reply.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)));
     let results: Vec<_> = results.map(|(topic, p)| (topic, p.partition_index, p.error_code, p.low_watermark)).collect();
     use ErrorCode as E;
     let expected = [
@@ -587,13 +590,13 @@ async fn batches_are_stored_with_the_topics_compression_type() {
     let topic =
         wire::produce::TopicProduceData { name: "t".into(), topic_id: TOPIC.0, partition_data: vec![partition] };
     let request = ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
-    let answer = f.request(13, &request).await.expect("an answer");
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, OK);
+    let reply = f.request(13, &request).await.expect("a response");
+    assert_eq!(reply.responses[0].partition_responses[0].error_code, OK);
     let partition = wire::fetch::FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() };
     let topic = wire::fetch::FetchTopic { topic: "t".into(), topic_id: TOPIC.0, partitions: vec![partition] };
     let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics: vec![topic], ..Default::default() };
-    let answer = f.request(18, &request).await.expect("an answer");
-    let records = answer.responses[0].partitions[0].records.clone().expect("records").into_bytes();
+    let reply = f.request(18, &request).await.expect("a response");
+    let records = reply.responses[0].partitions[0].records.clone().expect("records").into_bytes();
     let stored = RecordBatch::parse(records).expect("one batch");
     stored.check().expect("its checksum is right");
     assert_eq!(stored.header().compression().expect("a codec"), Compression::Zstd);
@@ -622,9 +625,9 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 client_software_version: "1".into(),
                 ..Default::default()
             };
-            let answer = f.request_after_empty(version, &request).await;
-            assert!(answer.error_code == OK && answer.api_keys.len() == APIS.len());
-            let lowest_level = answer.supported_features.iter().map(|feature| feature.min_version).min();
+            let reply = f.request_after_empty(version, &request).await;
+            assert!(reply.error_code == OK && reply.api_keys.len() == APIS.len());
+            let lowest_level = reply.supported_features.iter().map(|feature| feature.min_version).min();
             assert_eq!(lowest_level, (version >= 3).then_some(i16::from(version == 3)), "version {version}");
         }
         ApiKey::AlterReplicaLogDirs => {
@@ -647,11 +650,11 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 partition_data: vec![partition],
             };
             let request = ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
-            let answer = f.request_after_empty(version, &request).await;
-            assert_eq!(answer.responses[0].partition_responses[0].error_code, OK, "{version}");
+            let reply = f.request_after_empty(version, &request).await;
+            assert_eq!(reply.responses[0].partition_responses[0].error_code, OK, "{version}");
         }
         ApiKey::Fetch => {
-            let wanted = |partition| wire::fetch::FetchPartition {
+            let fetch_partition = |partition| wire::fetch::FetchPartition {
                 partition,
                 partition_max_bytes: 1 << 20,
                 ..Default::default()
@@ -659,30 +662,30 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let topic = wire::fetch::FetchTopic {
                 topic: "t".into(),
                 topic_id: TOPIC.0,
-                partitions: vec![wanted(0), wanted(9)],
+                partitions: vec![fetch_partition(0), fetch_partition(9)],
             };
             let request = FetchRequest { max_wait_ms: 100, min_bytes: 1, topics: vec![topic], ..Default::default() };
-            let answer = f.request_after_empty(version, &request).await;
-            assert!(answer.responses[0].partitions[0].records.as_ref().is_some_and(|records| !records.is_empty()));
+            let reply = f.request_after_empty(version, &request).await;
+            assert!(reply.responses[0].partitions[0].records.as_ref().is_some_and(|records| !records.is_empty()));
         }
         ApiKey::ListOffsets => {
-            let asked = |(partition_index, timestamp)| wire::list_offsets::ListOffsetsPartition {
+            let requested = |(partition_index, timestamp)| wire::list_offsets::ListOffsetsPartition {
                 partition_index,
                 timestamp,
                 ..Default::default()
             };
-            let partitions = [(0, -2), (0, -1), (0, -3), (0, 2000), (9, -1)].into_iter().map(asked).collect();
+            let partitions = [(0, -2), (0, -1), (0, -3), (0, 2000), (9, -1)].into_iter().map(requested).collect();
             let topics = vec![wire::list_offsets::ListOffsetsTopic { name: "t".into(), partitions }];
-            let answer = f.request_after_empty(version, &ListOffsetsRequest { topics, ..Default::default() }).await;
-            assert_eq!(answer.topics[0].partitions[0].error_code, OK);
+            let reply = f.request_after_empty(version, &ListOffsetsRequest { topics, ..Default::default() }).await;
+            assert_eq!(reply.topics[0].partitions[0].error_code, OK);
         }
         ApiKey::Metadata => {
             let named =
                 |name: &str| wire::metadata::MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
             let topics = Some(vec![named("t"), named("not there"), named("__consumer_offsets")]);
             let request = MetadataRequest { topics, ..Default::default() };
-            let answer = f.request_after_empty(version, &request).await;
-            assert!(answer.brokers.len() == 1 && answer.topics[0].partitions[0].leader_id == ME.0);
+            let reply = f.request_after_empty(version, &request).await;
+            assert!(reply.brokers.len() == 1 && reply.topics[0].partitions[0].leader_id == ME.0);
         }
         ApiKey::CreatePartitions => {
             let topic = |name: &str, count| wire::create_partitions::CreatePartitionsTopic {
@@ -692,9 +695,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             };
             let topics =
                 vec![topic("u", 2), topic("t", 3), topic("__consumer_offsets", 9), topic("u", 3), topic("v", 1)];
-            let answer =
-                f.request_after_empty(version, &CreatePartitionsRequest { topics, ..Default::default() }).await;
-            let codes: Vec<_> = answer.results.iter().map(|r| (r.name.as_str(), r.error_code)).collect();
+            let reply = f.request_after_empty(version, &CreatePartitionsRequest { topics, ..Default::default() }).await;
+            let codes: Vec<_> = reply.results.iter().map(|r| (r.name.as_str(), r.error_code)).collect();
             let (invalid, full) = (ErrorCode::InvalidRequest.code(), ErrorCode::InvalidPartitions.code());
             assert_eq!(codes, [("u", invalid), ("__consumer_offsets", invalid), ("t", OK), ("v", full)]);
         }
@@ -705,15 +707,15 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 replication_factor: 1,
                 ..Default::default()
             }];
-            let answer = f.request_after_empty(version, &CreateTopicsRequest { topics, ..Default::default() }).await;
-            assert_eq!(answer.topics[0].error_code, OK);
+            let reply = f.request_after_empty(version, &CreateTopicsRequest { topics, ..Default::default() }).await;
+            assert_eq!(reply.topics[0].error_code, OK);
         }
         ApiKey::DeleteRecords => {
             let partition = wire::delete_records::DeleteRecordsPartition { partition_index: 0, offset: 2 };
             let topic = wire::delete_records::DeleteRecordsTopic { name: "t".into(), partitions: vec![partition] };
             let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5000 };
-            let answer = f.request_after_empty(version, &request).await;
-            let result = &answer.topics[0].partitions[0];
+            let reply = f.request_after_empty(version, &request).await;
+            let result = &reply.topics[0].partitions[0];
             assert_eq!((result.error_code, result.low_watermark), (OK, 2), "the Produce cases wrote these records");
         }
         ApiKey::DeleteTopics => {
@@ -726,8 +728,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
         }
         ApiKey::InitProducerId => {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-            let answer = f.request_after_empty(version, &request).await;
-            assert!(answer.error_code == OK && answer.producer_id >= 7);
+            let reply = f.request_after_empty(version, &request).await;
+            assert!(reply.error_code == OK && reply.producer_id >= 7);
             let request = InitProducerIdRequest { transactional_id: Some("tx".into()), ..Default::default() };
             assert_eq!(
                 f.request_after_empty(version, &request).await.error_code,
@@ -738,22 +740,22 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             assert_eq!(refused.error_code, code, "a client would retry any other error");
         }
         ApiKey::OffsetForLeaderEpoch => {
-            let asked = |partition| wire::offset_for_leader_epoch::OffsetForLeaderPartition {
+            let requested = |partition| wire::offset_for_leader_epoch::OffsetForLeaderPartition {
                 partition,
                 leader_epoch: 0,
                 ..Default::default()
             };
             let topic = wire::offset_for_leader_epoch::OffsetForLeaderTopic {
                 topic: "t".into(),
-                partitions: vec![asked(0), asked(9)],
+                partitions: vec![requested(0), requested(9)],
             };
-            let answer = f
+            let reply = f
                 .request_after_empty(
                     version,
                     &OffsetForLeaderEpochRequest { topics: vec![topic], ..Default::default() },
                 )
                 .await;
-            assert_eq!(answer.topics[0].partitions[0].error_code, OK);
+            assert_eq!(reply.topics[0].partitions[0].error_code, OK);
         }
         ApiKey::DescribeConfigs => {
             let resource = |resource_type, name: &str| wire::describe_configs::DescribeConfigsResource {
@@ -766,12 +768,12 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let resources = resources.map(|(kind, name)| resource(kind, name)).to_vec();
             let include_documentation = version >= 3;
             let request = DescribeConfigsRequest { resources, include_synonyms: true, include_documentation };
-            let answer = f.request_after_empty(version, &request).await;
-            let codes: Vec<_> = answer.results.iter().map(|r| r.error_code).collect();
+            let reply = f.request_after_empty(version, &request).await;
+            let codes: Vec<_> = reply.results.iter().map(|r| r.error_code).collect();
             let (invalid, illegal) = (ErrorCode::InvalidRequest.code(), ErrorCode::InvalidTopicException.code());
             assert_eq!(codes, [OK, OK, OK, OK, invalid, invalid, invalid, invalid, illegal]);
             let of_broker = |name: &str| {
-                let found = answer.results[1].configs.iter().find(|config| config.name == name);
+                let found = reply.results[1].configs.iter().find(|config| config.name == name);
                 found.unwrap_or_else(|| panic!("{name} is not described"))
             };
             let (password, threads) = (of_broker("ssl.key.password"), of_broker("num.io.threads"));
@@ -784,16 +786,16 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             }
         }
         ApiKey::ListConfigResources => {
-            let asked = |resource_types| wire::ListConfigResourcesRequest { resource_types };
-            let listed = |answer: &wire::ListConfigResourcesResponse| -> Vec<(i8, SmolStr)> {
-                answer.config_resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect()
+            let requested = |resource_types| wire::ListConfigResourcesRequest { resource_types };
+            let listed = |reply: &wire::ListConfigResourcesResponse| -> Vec<(i8, SmolStr)> {
+                reply.config_resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect()
             };
-            let answer = f.request_after_empty(version, &asked(vec![])).await;
+            let reply = f.request_after_empty(version, &requested(vec![])).await;
             let all = vec![(2, "__consumer_offsets".into()), (2, "t".into()), (4, "1".into()), (8, "1".into())];
-            assert_eq!((answer.error_code, listed(&answer)), (OK, if version == 0 { vec![] } else { all }));
+            assert_eq!((reply.error_code, listed(&reply)), (OK, if version == 0 { vec![] } else { all }));
             if version > 0 {
-                assert_eq!(listed(&f.request_after_empty(version, &asked(vec![4])).await), [(4, "1".into())]);
-                let unknown = f.request_after_empty(version, &asked(vec![4, 77])).await;
+                assert_eq!(listed(&f.request_after_empty(version, &requested(vec![4])).await), [(4, "1".into())]);
+                let unknown = f.request_after_empty(version, &requested(vec![4, 77])).await;
                 assert_eq!(unknown.error_code, ErrorCode::UnsupportedVersion.code());
             }
         }
@@ -802,17 +804,17 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 topic_name: topic_name.into(),
                 partitions: vec![Default::default()],
             };
-            let asked = |name| wire::DescribeQuorumRequest { topics: vec![topic(name)] };
-            let answer = f.request_after_empty(version, &asked("__cluster_metadata")).await;
-            let reported = &answer.topics[0].partitions[0];
+            let requested = |name| wire::DescribeQuorumRequest { topics: vec![topic(name)] };
+            let reply = f.request_after_empty(version, &requested("__cluster_metadata")).await;
+            let reported = &reply.topics[0].partitions[0];
             assert_eq!(
-                (answer.error_code, reported.error_code, reported.leader_id, reported.leader_epoch),
+                (reply.error_code, reported.error_code, reported.leader_id, reported.leader_epoch),
                 (OK, OK, ME.0, 3)
             );
             let ends = [&reported.current_voters, &reported.observers].map(|replicas| replicas[0].log_end_offset);
             assert_eq!((reported.high_watermark, ends), (9, [10, 6]), "Kafka reports exclusive end offsets");
-            assert_eq!(answer.nodes.len(), usize::from(version >= 2));
-            let unknown = f.request_after_empty(version, &asked("t")).await.topics[0].partitions[0].error_code;
+            assert_eq!(reply.nodes.len(), usize::from(version >= 2));
+            let unknown = f.request_after_empty(version, &requested("t")).await.topics[0].partitions[0].error_code;
             assert_eq!(unknown, ErrorCode::UnknownTopicOrPartition.code());
         }
         ApiKey::UnregisterBroker => {
@@ -839,12 +841,12 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 upgrade_type,
                 ..Default::default()
             };
-            let asked =
+            let requested =
                 |kind| wire::UpdateFeaturesRequest { feature_updates: vec![update(kind)], ..Default::default() };
-            let answer = f.request_after_empty(version, &asked(1)).await;
-            assert_eq!((answer.error_code, answer.results.len()), (OK, usize::from(version < 2)));
+            let reply = f.request_after_empty(version, &requested(1)).await;
+            assert_eq!((reply.error_code, reply.results.len()), (OK, usize::from(version < 2)));
             if version > 0 {
-                let refused = f.request_after_empty(version, &asked(0)).await.error_code;
+                let refused = f.request_after_empty(version, &requested(0)).await.error_code;
                 assert_eq!(refused, ErrorCode::InvalidUpdateVersion.code());
             }
         }
@@ -889,9 +891,9 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 resource(77, "t", Some("1")),
             ];
             let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-            let answer = f.request_after_empty(version, &request).await;
+            let reply = f.request_after_empty(version, &request).await;
             let invalid = ErrorCode::InvalidRequest.code();
-            let codes: Vec<_> = answer.responses.iter().map(|r| (r.resource_type, r.error_code)).collect();
+            let codes: Vec<_> = reply.responses.iter().map(|r| (r.resource_type, r.error_code)).collect();
             let expected = [(2, invalid), (2, invalid), (2, OK), (4, invalid), (2, invalid), (2, OK), (77, invalid)];
             assert_eq!(codes, expected);
         }
@@ -902,10 +904,10 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let endless = "x".repeat(30_000);
             let topics = vec![topic("t", vec![0, 1, 2, 3, 4]), topic("u", vec![0]), topic(&endless, vec![7, 8])];
             let mut request = ElectLeadersRequest { topic_partitions: Some(topics), ..Default::default() };
-            let codes = |answer: &wire::ElectLeadersResponse| -> Vec<(SmolStr, Vec<i16>)> {
+            let codes = |reply: &wire::ElectLeadersResponse| -> Vec<(SmolStr, Vec<i16>)> {
                 let of =
                     |results: &[wire::elect_leaders::PartitionResult]| results.iter().map(|r| r.error_code).collect();
-                answer.replica_election_results.iter().map(|t| (t.topic.clone(), of(&t.partition_result))).collect()
+                reply.replica_election_results.iter().map(|t| (t.topic.clone(), of(&t.partition_result))).collect()
             };
             use ErrorCode as E;
             let errors = [
@@ -919,18 +921,18 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let unknown = E::UnknownTopicOrPartition.code();
             let expected =
                 vec![("t".into(), of_t), ("u".into(), vec![unknown]), (endless.as_str().into(), vec![unknown; 2])];
-            let answer = f.request_after_empty(version, &request).await;
-            assert_eq!((answer.error_code, codes(&answer)), (OK, expected.clone()));
-            let first = &answer.replica_election_results[0].partition_result;
+            let reply = f.request_after_empty(version, &request).await;
+            assert_eq!((reply.error_code, codes(&reply)), (OK, expected.clone()));
+            let first = &reply.replica_election_results[0].partition_result;
             assert!(first[0].error_message.is_none() && first[1].error_message.is_some());
             let all = ElectLeadersRequest { topic_partitions: None, ..request.clone() };
-            assert_eq!(codes(&f.request(version, &all).await.expect("an answer")), [("t".into(), vec![OK])]);
+            assert_eq!(codes(&f.request(version, &all).await.expect("a response")), [("t".into(), vec![OK])]);
             if version >= 1 {
                 request.election_type = 1;
-                assert_eq!(codes(&f.request(version, &request).await.expect("an answer")), expected);
+                assert_eq!(codes(&f.request(version, &request).await.expect("a response")), expected);
                 request.election_type = 2;
-                let answer = f.request(version, &request).await.expect("an answer");
-                assert_eq!((answer.error_code, codes(&answer)), (E::InvalidRequest.code(), vec![]));
+                let reply = f.request(version, &request).await.expect("a response");
+                assert_eq!((reply.error_code, codes(&reply)), (E::InvalidRequest.code(), vec![]));
             }
         }
         ApiKey::AlterPartitionReassignments => {
@@ -945,15 +947,15 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             let of_t = vec![partition(0, Some(vec![1])), partition(0, None), partition(9, None)];
             let topics = vec![topic("no topic's name", vec![partition(0, None)]), topic("t", of_t)];
             let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-            let answer = f.request_after_empty(version, &request).await;
-            let codes = |at: usize| answer.responses[at].partitions.iter().map(|p| p.error_code).collect::<Vec<_>>();
+            let reply = f.request_after_empty(version, &request).await;
+            let codes = |at: usize| reply.responses[at].partitions.iter().map(|p| p.error_code).collect::<Vec<_>>();
             let unknown = ErrorCode::UnknownTopicOrPartition.code();
             assert_eq!(codes(0), [unknown]);
             assert_eq!(codes(1), [OK, ErrorCode::NoReassignmentInProgress.code(), unknown]);
         }
         ApiKey::ListPartitionReassignments => {
-            let answer = f.request_after_empty(version, &ListPartitionReassignmentsRequest::default()).await;
-            assert!(answer.topics.is_empty(), "no reassignment is in progress");
+            let reply = f.request_after_empty(version, &ListPartitionReassignmentsRequest::default()).await;
+            assert!(reply.topics.is_empty(), "no reassignment is in progress");
         }
         ApiKey::DescribeCluster => {
             assert_eq!(f.request_after_empty(version, &DescribeClusterRequest::default()).await.brokers.len(), 1);
@@ -965,15 +967,15 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             };
             let some =
                 DescribeLogDirsRequest { topics: Some(vec![named("t", vec![9, 0, 0]), named("not there", vec![0])]) };
-            let names = |answer: &wire::DescribeLogDirsResponse| -> Vec<(SmolStr, usize)> {
-                assert_eq!((answer.error_code, answer.results.len(), answer.results[0].error_code), (OK, 1, OK));
-                answer.results[0].topics.iter().map(|topic| (topic.name.clone(), topic.partitions.len())).collect()
+            let names = |reply: &wire::DescribeLogDirsResponse| -> Vec<(SmolStr, usize)> {
+                assert_eq!((reply.error_code, reply.results.len(), reply.results[0].error_code), (OK, 1, OK));
+                reply.results[0].topics.iter().map(|topic| (topic.name.clone(), topic.partitions.len())).collect()
             };
-            let answer = f.request_after_empty(version, &some).await;
-            assert_eq!(names(&answer), [("t".into(), 1)]);
-            let partition = &answer.results[0].topics[0].partitions[0];
+            let reply = f.request_after_empty(version, &some).await;
+            assert_eq!(names(&reply), [("t".into(), 1)]);
+            let partition = &reply.results[0].topics[0].partitions[0];
             assert!(partition.partition_size > 0 && partition.offset_lag == 0 && !partition.is_future_key);
-            let all = f.request(version, &DescribeLogDirsRequest { topics: None }).await.expect("an answer");
+            let all = f.request(version, &DescribeLogDirsRequest { topics: None }).await.expect("a response");
             assert_eq!(names(&all), [("__consumer_offsets".into(), 1), ("t".into(), 1)]);
         }
         ApiKey::DescribeProducers => {
@@ -989,8 +991,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 partition_indexes,
             };
             let topics = vec![named("t", vec![0, 9, 0]), named("not there", vec![0]), named("nowhere", vec![0])];
-            let answer = f.request_after_empty(version, &DescribeProducersRequest { topics }).await;
-            let all = answer.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)));
+            let reply = f.request_after_empty(version, &DescribeProducersRequest { topics }).await;
+            let all = reply.topics.iter().flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)));
             let codes: Vec<_> = all.map(|(topic, p)| (topic, p.partition_index, p.error_code)).collect();
             let (unknown, illegal) =
                 (ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::InvalidTopicException.code());
@@ -1003,7 +1005,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 coordinator_epoch: -1,
                 current_txn_start_offset: -1,
             };
-            assert_eq!(answer.topics[2].partitions[0].active_producers, [expected]);
+            assert_eq!(reply.topics[2].partitions[0].active_producers, [expected]);
         }
         ApiKey::DescribeClientQuotas => {
             let response = f.request_after_empty(version, &wire::DescribeClientQuotasRequest::default()).await;
@@ -1052,12 +1054,12 @@ async fn group(f: &Fixture, newest: i16) {
         4.. => FindCoordinatorRequest { coordinator_keys: vec![group_id.clone()], ..Default::default() },
         _ => FindCoordinatorRequest { key: group_id.clone(), ..Default::default() },
     };
-    let answer = f.request_after_empty(version, &request).await;
-    assert_eq!(answer.coordinators.first().map_or(answer.node_id, |c| c.node_id), ME.0);
+    let reply = f.request_after_empty(version, &request).await;
+    assert_eq!(reply.coordinators.first().map_or(reply.node_id, |c| c.node_id), ME.0);
     if version >= 1 {
         let of_transactions = FindCoordinatorRequest { key_type: 1, ..request };
-        let answer = Fixture::unfinalized().request_after_empty(version, &of_transactions).await;
-        let code = answer.coordinators.first().map_or(answer.error_code, |c| c.error_code);
+        let reply = Fixture::unfinalized().request_after_empty(version, &of_transactions).await;
+        let code = reply.coordinators.first().map_or(reply.error_code, |c| c.error_code);
         let retriable = ErrorCode::from_code(code).is_none_or(ErrorCode::is_retriable);
         assert!(code != OK && !retriable, "the error must not be retriable: {code}");
     }
@@ -1073,11 +1075,11 @@ async fn group(f: &Fixture, newest: i16) {
         ..Default::default()
     };
     let joined = loop {
-        let answer = f.request_after_empty(of(ApiKey::JoinGroup), &request).await;
-        match ErrorCode::from_code(answer.error_code) {
-            Some(ErrorCode::MemberIdRequired) => request.member_id = answer.member_id,
+        let reply = f.request_after_empty(of(ApiKey::JoinGroup), &request).await;
+        match ErrorCode::from_code(reply.error_code) {
+            Some(ErrorCode::MemberIdRequired) => request.member_id = reply.member_id,
             Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) => tokio::task::yield_now().await,
-            _ => break answer,
+            _ => break reply,
         }
     };
     assert_eq!((joined.error_code, joined.members.len()), (OK, 1), "{joined:?}");
@@ -1128,17 +1130,17 @@ async fn group(f: &Fixture, newest: i16) {
         topics: vec![topic],
         ..Default::default()
     };
-    let answer = f.request_after_empty(of(ApiKey::OffsetCommit), &request).await;
-    assert_eq!(answer.topics[0].partitions[0].error_code, OK);
+    let reply = f.request_after_empty(of(ApiKey::OffsetCommit), &request).await;
+    assert_eq!(reply.topics[0].partitions[0].error_code, OK);
     fetch_offsets(f, of(ApiKey::OffsetFetch), &group_id).await;
 
     let named = |partition_index| wire::offset_delete::OffsetDeleteRequestPartition { partition_index };
     let topic =
         wire::offset_delete::OffsetDeleteRequestTopic { name: "t".into(), partitions: vec![named(0), named(9)] };
     let delete = OffsetDeleteRequest { group_id: group_id.clone(), topics: vec![topic] };
-    let codes = |answer: wire::OffsetDeleteResponse| -> Vec<i16> {
-        assert_eq!(answer.error_code, OK);
-        answer.topics[0].partitions.iter().map(|p| p.error_code).collect()
+    let codes = |reply: wire::OffsetDeleteResponse| -> Vec<i16> {
+        assert_eq!(reply.error_code, OK);
+        reply.topics[0].partitions.iter().map(|p| p.error_code).collect()
     };
     let (used, unknown) = (ErrorCode::GroupSubscribedToTopic.code(), ErrorCode::UnknownTopicOrPartition.code());
     assert_eq!(codes(f.request_after_empty(0, &delete).await), [used, unknown]);
@@ -1151,8 +1153,9 @@ async fn group(f: &Fixture, newest: i16) {
     };
     assert_eq!(f.request_after_empty(version, &request).await.error_code, OK);
     assert_eq!(codes(f.request_after_empty(0, &delete).await), [OK, unknown]);
-    let nobody = f.request(0, &OffsetDeleteRequest { group_id: "none".into(), ..delete }).await.expect("an answer");
-    assert_eq!((nobody.error_code, nobody.topics.len()), (ErrorCode::GroupIdNotFound.code(), 0));
+    let unknown_group =
+        f.request(0, &OffsetDeleteRequest { group_id: "none".into(), ..delete }).await.expect("a response");
+    assert_eq!((unknown_group.error_code, unknown_group.topics.len()), (ErrorCode::GroupIdNotFound.code(), 0));
     let request = DeleteGroupsRequest { groups_names: vec![group_id, "none".into()] };
     assert_eq!(f.request_after_empty(of(ApiKey::DeleteGroups), &request).await.results.len(), 2);
 }
@@ -1169,9 +1172,9 @@ async fn fetch_offsets(f: &Fixture, version: i16, group_id: &SmolStr) {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        let answer =
+        let reply =
             f.request_after_empty(version, &OffsetFetchRequest { groups: vec![group], ..Default::default() }).await;
-        answer.groups[0].topics[0].partitions[0].committed_offset
+        reply.groups[0].topics[0].partitions[0].committed_offset
     } else {
         let topic = wire::offset_fetch::OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0, 9] };
         let request =
@@ -1194,19 +1197,19 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
         group(&f, newest).await;
     }
     let consumer_groups = consumer_group_tests::every_version().await;
-    f.answered.lock().extend(consumer_groups);
+    f.covered.lock().extend(consumer_groups);
     let share_delivery = share_delivery_tests::every_version().await;
-    f.answered.lock().extend(share_delivery);
+    f.covered.lock().extend(share_delivery);
     let share_groups = share_group_tests::every_version().await;
-    f.answered.lock().extend(share_groups);
+    f.covered.lock().extend(share_groups);
     let streams_groups = streams_group_tests::every_version().await;
-    f.answered.lock().extend(streams_groups);
+    f.covered.lock().extend(streams_groups);
     let transactional = transaction_tests::every_version().await;
-    f.answered.lock().extend(transactional);
-    let answered = f.answered.lock();
+    f.covered.lock().extend(transactional);
+    let covered = f.covered.lock();
     for row in APIS {
         for version in row.accepted.clone() {
-            assert!(answered.contains(&(row.key as i16, version)), "{} {version} was not asked", row.key.name());
+            assert!(covered.contains(&(row.key as i16, version)), "{} {version} was not asked", row.key.name());
         }
     }
 }

@@ -249,9 +249,9 @@ async fn list_transactions_applies_each_filter() {
         (pattern("x)(y"), invalid),
         (pattern("(x{1000}){1000}"), invalid),
     ] {
-        let got = f.request_after_empty(2, &request).await;
+        let fetched = f.request_after_empty(2, &request).await;
         assert_eq!(
-            (got.error_code, got.transaction_states.len(), got.unknown_state_filters.len()),
+            (fetched.error_code, fetched.transaction_states.len(), fetched.unknown_state_filters.len()),
             expected,
             "{request:?}"
         );

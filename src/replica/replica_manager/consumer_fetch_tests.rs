@@ -56,8 +56,8 @@ fn included(context: &FetchContext, fetched: &FetchResult) -> Vec<(NamedPartitio
             }
         };
         let (high_watermark, log_start) = offsets_or_error.unwrap_or((-1, -1));
-        let news = ReadSummary { high_watermark, log_start, has_records: end.is_some(), must_report };
-        if context.must_include(read.requested.slot, news, news.high_watermark) {
+        let summary = ReadSummary { high_watermark, log_start, has_records: end.is_some(), must_report };
+        if context.must_include(read.requested.slot, summary, summary.high_watermark) {
             included.push((read.requested.name.clone(), offsets_or_error, end));
         }
     }
@@ -302,11 +302,11 @@ impl World {
         self.changed.clear();
         let bounds = FetchBounds { max_bytes, ..within(Duration::ZERO) };
         let fetched = self.manager.fetch(&context, bounds, ReadUncommitted, None).await;
-        let mut is_news = false;
+        let mut has_changed = false;
         for (name, offsets_or_error, end) in included(&context, &fetched) {
             let name = *TOPICS.iter().find(|topic| named(topic) == name).expect("asked for");
             let (offset, last) = self.consumer.get_mut(name).expect("it reads them all");
-            is_news |= end.is_some() || *last != Some(offsets_or_error);
+            has_changed |= end.is_some() || *last != Some(offsets_or_error);
             *last = Some(offsets_or_error);
             let reset = (offsets_or_error == Err(crate::error::OFFSET_OUT_OF_RANGE)).then(|| {
                 let topic = self.log.0.topics.by_name(name).expect("there");
@@ -318,7 +318,7 @@ impl World {
                 self.changed.insert(name);
             }
         }
-        is_news
+        has_changed
     }
 
     async fn run(mut self) {

@@ -181,9 +181,9 @@ async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
     assert_eq!(catch_up.fetch(6, 3).await, Ok(vec![6, 7, 8]));
     assert_eq!(catch_up.memory_in_use(), 0);
     let budget = &catch_up.manager.context.config.response_budget;
-    let answers = budget.reserve(budget.total() / 4, 0).await;
+    let reserved = budget.reserve(budget.total() / 4, 0).await;
     assert_eq!(catch_up.fetch(0, 2).await, Ok(vec![0, 1]));
-    assert_eq!(catch_up.memory_in_use(), answers.bytes());
+    assert_eq!(catch_up.memory_in_use(), reserved.bytes());
 }
 
 #[tokio::test(start_paused = true)]

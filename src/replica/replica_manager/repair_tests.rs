@@ -413,7 +413,7 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     let mut pair = Pair::new();
     let store = pair.follower.store.clone();
     // The offset delta of a batch that an open replays: its header is beyond recovery.
-    [25, 26].into_iter().for_each(|at| store.rot(P, 2, at));
+    [25, 26].into_iter().for_each(|at| store.corrupt(P, 2, at));
     store.crash(0);
     store.reopen().unwrap();
     pair.follower = Broker::start(&pair.wire, OTHER, store);

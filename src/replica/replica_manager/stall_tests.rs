@@ -41,7 +41,7 @@ fn fetch(manager: &ReplicaManager, offset: i64) {
 }
 
 /// Leads 100 records. The other broker is running, and outside the ISR.
-fn lone_leader() -> (Arc<ReplicaManager>, Log) {
+fn leader_without_followers() -> (Arc<ReplicaManager>, Log) {
     let (store, mut log) = (store(), Log::new());
     let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
     let manager = start_with_clock(&store, clock);
@@ -123,7 +123,7 @@ async fn a_follower_reports_why_it_cannot_replicate_until_it_can() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_reports_a_replica_without_progress_unless_it_is_throttled() {
-    let (manager, mut log) = lone_leader();
+    let (manager, mut log) = leader_without_followers();
     let mut watch = CatchUpWatch::new(ME, manager.stalls().clone());
     // Runs the check for longer than the threshold, while the follower fetches at these offsets.
     let mut observe = async |offset_at: fn(i64) -> Option<i64>| {
@@ -164,7 +164,7 @@ impl IsrChannel for MockController {
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_isr_proposal_is_reported_until_the_controller_accepts_it() {
-    let (manager, _) = lone_leader();
+    let (manager, _) = leader_without_followers();
     let controller = Arc::new(MockController::default());
     let Maintenance { isr, replicas, .. } = &manager.maintenance;
     tokio::spawn(isr.clone().run(ME, || BrokerEpoch(1), replicas.clone(), controller.clone()));

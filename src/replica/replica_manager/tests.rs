@@ -502,8 +502,8 @@ async fn a_full_response_to_a_follower_reads_no_further_partitions() {
             manager.partition(id).unwrap().append_as_leader(batch, options).unwrap();
         }
         store.commit();
-        let [answer, next] = first_responses(&manager, &log, &ids, 10_000, 1 << 20);
-        assert_eq!(answer, if reads_further { vec![ids[0], ids[2]] } else { vec![ids[0]] }, "behind {first} bytes");
+        let [response, next] = first_responses(&manager, &log, &ids, 10_000, 1 << 20);
+        assert_eq!(response, if reads_further { vec![ids[0], ids[2]] } else { vec![ids[0]] }, "behind {first} bytes");
         assert_eq!(next, [ids[1]], "what did not fit is next");
     }
 }

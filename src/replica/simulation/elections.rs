@@ -2,7 +2,7 @@
 
 use super::controller::Controller;
 use super::races::Leader;
-use super::world::Lone;
+use super::world::SingleReplica;
 use crate::ReplicaError;
 use crate::partition::Applied;
 use crate::testing::batches::batch;
@@ -15,7 +15,7 @@ use std::time::Duration;
 #[test]
 fn an_uncleanly_elected_leader_exposes_only_synced_records() {
     let (leader, me) = (NodeId(1), NodeId(2));
-    let node = Lone::new(me);
+    let node = SingleReplica::new(me);
     let entry = Controller::new(&[leader, me]).now().clone();
     let (mut state, brokers) = (entry.state, entry.brokers);
     node.partition.apply(&state, &[], &brokers).expect("it follows");
@@ -35,7 +35,7 @@ fn an_uncleanly_elected_leader_exposes_only_synced_records() {
 #[test]
 fn a_leader_reports_a_sequence_gap_only_after_a_confirmation() {
     let (me, other) = (NodeId(1), NodeId(2));
-    let node = Lone::new(me);
+    let node = SingleReplica::new(me);
     let entry = Controller::new(&[me, other]).now().clone();
     node.partition.apply(&entry.state, &[], &entry.brokers).expect("it leads");
     node.append(batch(7, 0, 1));

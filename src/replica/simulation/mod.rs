@@ -15,10 +15,10 @@
 
 mod controller;
 mod elections;
+mod full_disk;
 mod keyed;
-mod late_answers;
+mod late_calls;
 pub(super) mod newcomers;
-mod no_room;
 mod races;
 mod rejoining;
 mod trimmed;
@@ -35,7 +35,7 @@ pub(crate) fn run(seed: u64) -> Result<world::Seen, Violation> {
 }
 
 /// Like [`run`], but replicas restart while the proposal to add them is in flight (KIP-903).
-pub(crate) fn run_lives(seed: u64) -> Result<(), Violation> {
+pub(crate) fn run_incarnations(seed: u64) -> Result<(), Violation> {
     run_in(World::new(seed), World::overtake_proposal).map(drop)
 }
 
@@ -69,7 +69,7 @@ fn nothing_acknowledged_is_lost_and_all_replicas_agree() {
 
 #[test]
 fn an_isr_proposal_is_valid_only_for_the_broker_epochs_that_it_names() {
-    every_seed(seeds(40, 2), run_lives);
+    every_seed(seeds(40, 2), run_incarnations);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! Nothing else happens in a round, so if each misses the other, the high watermark stays behind.
 
 use super::controller::{Controller, MIN_INSYNC};
-use super::world::{Lone, PARTITION};
+use super::world::{PARTITION, SingleReplica};
 use crate::message::{FetchPartition, ReplicaFetchRequest, ReplicaProgress, SessionTurn};
 use crate::testing::batches::batch;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId};
@@ -15,14 +15,14 @@ const ROUNDS: u32 = 2_000;
 const FOLLOWER: (NodeId, BrokerEpoch) = (NodeId(2), BrokerEpoch(2));
 
 pub(super) struct Leader {
-    pub node: Lone,
+    pub node: SingleReplica,
     session: SessionTurn,
 }
 
 impl Leader {
     pub fn new() -> Self {
         let ids = [NodeId(1), NodeId(2)];
-        let node = Lone::new(ids[0]);
+        let node = SingleReplica::new(ids[0]);
         let entry = Controller::new(&ids).now().clone();
         node.partition.apply(&entry.state, &[], &entry.brokers).expect("it leads");
         node.partition.update_metadata(&entry.brokers, MIN_INSYNC);

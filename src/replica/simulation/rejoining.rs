@@ -1,14 +1,14 @@
 //! A follower returns to the ISR while its leader deletes records.
 
 use super::controller::Controller;
-use super::world::{Lone, PARTITION};
+use super::world::{PARTITION, SingleReplica};
 use crate::leader::state::PartitionState;
 use crate::message::FetchPartition;
 use crate::testing::batches::batch;
 use rookery_base::planted::{Mistake, plant};
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
-fn lead_alone(leader: &Lone, epoch: i32) {
+fn lead_alone(leader: &SingleReplica, epoch: i32) {
     let entry = Controller::new(&[NodeId(1), NodeId(2)]).now().clone();
     let state = PartitionState {
         leader_epoch: LeaderEpoch(epoch),
@@ -21,8 +21,8 @@ fn lead_alone(leader: &Lone, epoch: i32) {
 }
 
 /// Has confirmed the deletion of the first of its four records.
-fn leader() -> Lone {
-    let leader = Lone::new(NodeId(1));
+fn leader() -> SingleReplica {
+    let leader = SingleReplica::new(NodeId(1));
     lead_alone(&leader, 0);
     for sequence in 0..4 {
         leader.append(batch(7, sequence, 0));
@@ -33,7 +33,7 @@ fn leader() -> Lone {
 }
 
 /// Whether a follower that has all records from `log_start` on is proposed for the ISR.
-fn joins(leader: &Lone, log_start: i64) -> bool {
+fn joins(leader: &SingleReplica, log_start: i64) -> bool {
     let requested = FetchPartition {
         id: PARTITION,
         leader_epoch: leader.partition.role().1,

@@ -1,7 +1,7 @@
 //! Two replicas whose logs are trimmed from the front, in every short history.
 
 use super::controller::Controller;
-use super::world::{Lone, PARTITION};
+use super::world::{PARTITION, SingleReplica};
 use crate::follower::fetcher::{FetchEvent, Fetcher, FetcherConfig};
 use crate::leader::replica_service::Collected;
 use crate::leader::state::{BrokerView, PartitionState};
@@ -58,7 +58,7 @@ struct Metadata {
 
 impl Metadata {
     /// Elects `leader` as the only member of the ISR.
-    fn elect(&mut self, leader: NodeId, replica: &Lone) {
+    fn elect(&mut self, leader: NodeId, replica: &SingleReplica) {
         let epoch = self.state.leader_epoch.0 + 1;
         self.state.leader = leader;
         self.state.leader_epoch = LeaderEpoch(epoch);
@@ -68,7 +68,7 @@ impl Metadata {
         assert_eq!(replica.partition.apply(&self.state, &[], &self.brokers), Ok(Applied::BecameLeader));
     }
 
-    fn fetcher(&self, id: NodeId, follower: &Lone) -> Fetcher {
+    fn fetcher(&self, id: NodeId, follower: &SingleReplica) -> Fetcher {
         let partition = &follower.partition;
         let epoch = self.state.leader_epoch;
         partition.apply(&self.state, &[], &self.brokers).unwrap();
@@ -78,7 +78,7 @@ impl Metadata {
     }
 
     /// Lets `follower` fetch until the leader has nothing more for it.
-    fn replicate(&self, leader: &Lone, id: NodeId, follower: &Lone) -> Result<(), String> {
+    fn replicate(&self, leader: &SingleReplica, id: NodeId, follower: &SingleReplica) -> Result<(), String> {
         let partition = &follower.partition;
         let epoch = self.state.leader_epoch;
         let mut fetcher = self.fetcher(id, follower);
@@ -117,11 +117,11 @@ impl Metadata {
     }
 }
 
-fn has_transaction(replica: &Lone) -> bool {
+fn has_transaction(replica: &SingleReplica) -> bool {
     replica.partition.log().oldest_transaction_started_ms().is_some()
 }
 
-fn write(leader: &Lone, batches: i64, is_transactional: bool) {
+fn write(leader: &SingleReplica, batches: i64, is_transactional: bool) {
     for index in 0..batches {
         let mut batch = RecordBatchBuilder::new();
         if is_transactional {
@@ -135,12 +135,12 @@ fn write(leader: &Lone, batches: i64, is_transactional: bool) {
     leader.store.commit();
 }
 
-fn trim(leader: &Lone, log_start: i64) {
+fn trim(leader: &SingleReplica, log_start: i64) {
     leader.partition.delete_records(log_start, Default::default()).unwrap();
     leader.store.commit();
 }
 
-fn restart(id: NodeId, replica: Lone, history: History) -> Lone {
+fn restart(id: NodeId, replica: SingleReplica, history: History) -> SingleReplica {
     let replica = if history.crashes { replica.crashed(id) } else { replica };
     if history.forgets_epochs {
         replica.partition.log().forget_deleted_epoch();
@@ -148,13 +148,13 @@ fn restart(id: NodeId, replica: Lone, history: History) -> Lone {
     replica
 }
 
-fn batches(replica: &Lone, from: i64) -> Vec<Bytes> {
+fn batches(replica: &SingleReplica, from: i64) -> Vec<Bytes> {
     let limit = ReadLimit { max_bytes: usize::MAX, at_least_one: true };
     replica.partition.log().read(from, i64::MAX, limit).unwrap().batches
 }
 
 fn run(history: History, mut metadata: Metadata) -> Result<(), String> {
-    let (old, new) = (Lone::new(OLD), Lone::new(NEW));
+    let (old, new) = (SingleReplica::new(OLD), SingleReplica::new(NEW));
     metadata.elect(OLD, &old);
     write(&old, history.shared, false);
     trim(&old, history.copied_from);
@@ -206,10 +206,10 @@ fn a_follower_converges_wherever_the_logs_start() {
 }
 
 /// A leader with offsets 0 to 3, and a follower outside the ISR whose empty log starts at 4.
-fn follower_above_the_leaders_start() -> (Metadata, Lone, Lone) {
+fn follower_above_the_leaders_start() -> (Metadata, SingleReplica, SingleReplica) {
     let entry = Controller::new(&[OLD, NEW]).now().clone();
     let mut metadata = Metadata { state: entry.state, brokers: entry.brokers };
-    let (leader, follower) = (Lone::new(OLD), Lone::new(NEW));
+    let (leader, follower) = (SingleReplica::new(OLD), SingleReplica::new(NEW));
     metadata.elect(OLD, &leader);
     write(&leader, 2, false);
     let log = follower.partition.log();

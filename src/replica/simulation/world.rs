@@ -30,7 +30,7 @@ use rookery_storage::{
     TimestampType,
 };
 use rookery_testing::invariants::{
-    PartitionInvariants, Record, Violation, candidate, fenced_isr, logs_match, no_duplicate, present_life, stuck,
+    PartitionInvariants, Record, Violation, candidate, current_epoch, fenced_isr, logs_match, no_duplicate, stuck,
     unfenced,
 };
 use std::collections::BTreeMap;
@@ -332,7 +332,7 @@ fn open(
 }
 
 /// One replica without a cluster around it.
-pub(super) struct Lone {
+pub(super) struct SingleReplica {
     pub store: Arc<MemoryStore>,
     pub partition: Arc<Partition>,
     pub service: ReplicaService,
@@ -340,7 +340,7 @@ pub(super) struct Lone {
     clock: Arc<SimClock>,
 }
 
-impl Lone {
+impl SingleReplica {
     pub fn new(id: NodeId) -> Self {
         let clock = Arc::new(SimClock(AtomicU64::new(1000)));
         let store_clock = Arc::clone(&clock);
@@ -753,7 +753,7 @@ impl World {
 
     /// Checks that the controller has acted only on a broker's current epoch.
     fn check_current_epoch(&mut self, id: NodeId, epoch: BrokerEpoch) {
-        if let Err(violation) = present_life(id, epoch, self.controller.now().brokers[&id].epoch) {
+        if let Err(violation) = current_epoch(id, epoch, self.controller.now().brokers[&id].epoch) {
             self.violation.get_or_insert(violation);
         }
     }

@@ -67,7 +67,7 @@ use super::network::{End, Network};
 use super::process::{Process, Start};
 use cloning::CLONE_HOST;
 use faults::Fault;
-use machine::{Machine, Rot, durable};
+use machine::{CorruptBatch, Machine, durable};
 use operator::DesiredState;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -92,7 +92,7 @@ const PARTITIONS: i32 = 2;
 const PRODUCERS: usize = 3;
 const MIN_INSYNC: usize = 2;
 /// Milliseconds for which a run injects faults.
-const TROUBLE: u64 = 7_000;
+const FAULT_PERIOD: u64 = 7_000;
 /// Milliseconds after the faults within which the cluster must have recovered.
 const HEALED_WITHIN: u64 = 60_000;
 /// The simulated wall clock starts in the year 2100, so that no record looks old to the real one.
@@ -153,7 +153,7 @@ struct World {
     fault_kinds: Vec<Fault>,
     /// The controlled shutdowns of a rolling restart: the time and the machine's index.
     rolling: Vec<(u64, usize)>,
-    rotten: Vec<Rot>,
+    corrupt_batches: Vec<CorruptBatch>,
     desired_state: DesiredState,
     /// The next event to check.
     events: u64,
@@ -230,7 +230,7 @@ impl World {
             next_fault: 0,
             fault_kinds: Vec::new(),
             rolling: Vec::new(),
-            rotten: Vec::new(),
+            corrupt_batches: Vec::new(),
             desired_state: DesiredState::default(),
             events: 0,
             gossip,
@@ -247,7 +247,7 @@ impl World {
             controllers: BTreeSet::new(),
             checked: (0, 0),
         };
-        world.choose_climate(seed);
+        world.choose_fault_kinds(seed);
         for id in (1..=NODES).map(NodeId) {
             let directory = 1000 + id.0.unsigned_abs() as u128;
             let store = world.empty_store(directory);
@@ -278,7 +278,7 @@ impl World {
             world.topic.is_some() && world.all_partitions(|p| p.isr.len() == NODES as usize && p.has_leader())
         })?;
         self.next_fault = self.now + 300;
-        let end = self.now + TROUBLE;
+        let end = self.now + FAULT_PERIOD;
         while self.now < end {
             self.tick(true)?;
         }
@@ -334,7 +334,7 @@ impl World {
             ));
         }
         let producers: Vec<_> = self.producers.iter().map(|p| (p.id, p.sequence, p.value)).collect();
-        out.push_str(&format!("{producers:?} {:?} {:?}", self.rotten, self.fault_kinds));
+        out.push_str(&format!("{producers:?} {:?} {:?}", self.corrupt_batches, self.fault_kinds));
         out
     }
 

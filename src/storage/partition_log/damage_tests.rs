@@ -243,7 +243,7 @@ fn implausible_fields_of_a_header_that_cannot_be_verified_are_ignored() {
         });
         log.append_as_follower(batches.concat().into(), log.end(), 0).unwrap();
         store.commit();
-        [PAYLOAD, at].into_iter().for_each(|at| store.rot(partition, 1, at));
+        [PAYLOAD, at].into_iter().for_each(|at| store.corrupt(partition, 1, at));
         store.crash(0);
         store.reopen().unwrap();
         let log = open().get(&partition).unwrap();
@@ -285,12 +285,12 @@ fn a_flipped_bit_anywhere_in_a_batch_leaves_its_log_open_with_the_same_state() {
     let intact = state_after_open();
     assert_eq!(intact.0, None);
     for (at, last_offset) in (0..batches[0].len()).flat_map(|at| [1, 3, 5].map(|last_offset| (at, last_offset))) {
-        store.rot(partition, last_offset, at);
+        store.corrupt(partition, last_offset, at);
         assert_eq!(state_after_open(), intact, "byte {at} of the batch that ends at {last_offset}");
-        store.rot(partition, last_offset, at);
+        store.corrupt(partition, last_offset, at);
     }
     // Two bits of the header: its offsets do not fit its key.
-    [25, 26].into_iter().for_each(|at| store.rot(partition, 3, at));
+    [25, 26].into_iter().for_each(|at| store.corrupt(partition, 3, at));
     assert!(matches!(state_after_open().0, Some(StorageError::Corrupt(_))));
 }
 

@@ -150,7 +150,7 @@ fn a_damaged_batch_after_a_gap_is_repaired() {
     let rig = mirror();
     copy(&rig, &[idempotent(0, 1), idempotent(5, 1)]).unwrap();
     let intact = stored(&rig);
-    rig.store.rot(rig.log.topic_id_partition(), 5, HEADER_BYTES);
+    rig.store.corrupt(rig.log.topic_id_partition(), 5, HEADER_BYTES);
     let rig = rig.restarted(0);
     let copies = [(5, intact.last().cloned())].into();
     assert_eq!(rig.log.repair_run(&copies, 6, Some(Default::default())), Ok(vec![Ok(RepairOutcome::Queued)]));

@@ -39,7 +39,7 @@ impl Replica {
     }
 
     fn corrupt(&self, last_offsets: impl IntoIterator<Item = i64>) {
-        last_offsets.into_iter().for_each(|last_offset| self.store.rot(PARTITION, last_offset, PAYLOAD));
+        last_offsets.into_iter().for_each(|last_offset| self.store.corrupt(PARTITION, last_offset, PAYLOAD));
     }
 
     fn clean(&self) {

@@ -37,8 +37,8 @@ fn verified(rig: &Rig, epoch: i16, bumps_epoch: bool) -> TransactionCheck {
     TransactionCheck::Data(guard.map(|guard| guard.verified(3, bumps_epoch)))
 }
 
-fn rot(rig: &Rig, offset: i64, bits: usize) {
-    (0..bits).for_each(|byte| rig.store.rot(rig.log.topic_id_partition(), offset, HEADER_BYTES + byte));
+fn flip_bits(rig: &Rig, offset: i64, bits: usize) {
+    (0..bits).for_each(|byte| rig.store.corrupt(rig.log.topic_id_partition(), offset, HEADER_BYTES + byte));
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_transaction_far_behind_the_log_end_survives_restarts_and_the_loss_of_all_sn
 fn a_restart_replays_a_damaged_marker_only_if_its_header_is_certain() {
     let restarted = |bits| {
         let rig = log_of([data(PRODUCER, 0, 0), abort(PRODUCER, 0)]);
-        rot(&rig, 1, bits);
+        flip_bits(&rig, 1, bits);
         rig.restarted(2000).log
     };
     let log = restarted(1);
@@ -184,7 +184,7 @@ fn a_restart_replays_a_damaged_marker_only_if_its_header_is_certain() {
 fn deleting_a_damaged_marker_does_not_leave_its_transaction_open() {
     let rig = log_of([data(1, 0, 0), data(2, 0, 0), abort(1, 0), TestBatch::default().build(), data(2, 0, 1)]);
     let rig = rig.restarted(1000);
-    rot(&rig, 2, 2);
+    flip_bits(&rig, 2, 2);
     rig.log.advance_log_start(3, Default::default()).unwrap();
     rig.store.commit();
     assert_eq!(rig.restarted(1000).log.last_stable_offset(5), 4);

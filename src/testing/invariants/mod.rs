@@ -10,7 +10,7 @@
 //! | `fenced_leader` | a fenced broker accepts no record after its lease expires, unless it has the only copy |
 //! | `fenced_isr` | no ISR contains a broker that is fenced or shutting down |
 //! | `unfenced` | a broker is unfenced only once it has applied its own registration |
-//! | `present_life` | the controller acts on nothing that names an earlier broker epoch |
+//! | `current_epoch` | the controller acts on nothing that names an earlier broker epoch |
 //! | `candidates` | every member of ISR and ELR, and every elected leader, holds everything committed |
 //! | `compacted` | no replica revives a deleted key, loses a live one, or serves an aborted record |
 //! | `no_duplicate` | an idempotent producer's value is at only one offset |
@@ -31,6 +31,7 @@
 mod acked_durable;
 mod candidates;
 mod compacted;
+mod current_epoch;
 mod exactly_once;
 mod fenced_isr;
 mod fenced_leader;
@@ -42,7 +43,6 @@ mod no_duplicate;
 mod one_cluster;
 mod one_history;
 mod one_value;
-mod present_life;
 pub mod queue;
 mod retained;
 mod single_leader;
@@ -52,6 +52,7 @@ mod unfenced;
 pub use acked_durable::AckedDurable;
 pub use candidates::candidate;
 pub use compacted::{KeyedEntry, KeyedLog, same_table};
+pub use current_epoch::current_epoch;
 pub use exactly_once::{ExactlyOnce, Outcome, Value};
 pub use fenced_isr::fenced_isr;
 pub use fenced_leader::FencedLeader;
@@ -63,7 +64,6 @@ pub use no_duplicate::no_duplicate;
 pub use one_cluster::OneCluster;
 pub use one_history::OneHistory;
 pub use one_value::{OneValue, logs_match};
-pub use present_life::present_life;
 pub use queue::Queue;
 pub use retained::{Acknowledged, Retained};
 pub use single_leader::SingleLeader;

@@ -67,7 +67,7 @@ pub struct Logs {
 
 /// What became of one record.
 #[derive(Debug)]
-struct Fate<'a> {
+struct RecordHistory<'a> {
     record: &'a Record,
     deliveries: Vec<Delivery>,
     dead_letters: Vec<(&'a Record, u64)>,
@@ -85,32 +85,32 @@ fn is_exhausted(letter: &Record) -> bool {
 impl Queue {
     /// `is_ordered`: the group has key ordering, delays and backoff.
     pub fn check(&self, logs: &Logs, is_ordered: bool) -> Result<(), Violation> {
-        let mut fates: Vec<_> = logs
+        let mut histories: Vec<_> = logs
             .records
             .iter()
-            .map(|record| Fate { record, deliveries: Vec::new(), dead_letters: Vec::new() })
+            .map(|record| RecordHistory { record, deliveries: Vec::new(), dead_letters: Vec::new() })
             .collect();
         for delivery in &self.deliveries {
-            fates[delivery.offset as usize].deliveries.push(*delivery);
+            histories[delivery.offset as usize].deliveries.push(*delivery);
         }
         for (letter, time) in logs.dead_letters.iter().zip(&self.dead_letter_times) {
             let offset = header(letter, "__dlq.errors.offset").expect("a dead letter names its source");
-            fates[offset as usize].dead_letters.push((letter, *time));
+            histories[offset as usize].dead_letters.push((letter, *time));
         }
-        fates.iter().try_for_each(Fate::check_locks)?;
-        fates.iter().try_for_each(Fate::check_end)?;
+        histories.iter().try_for_each(RecordHistory::check_locks)?;
+        histories.iter().try_for_each(RecordHistory::check_end)?;
         let mut last_of_key = BTreeMap::new();
-        for fate in fates.iter().filter(|_| is_ordered) {
-            fate.check_waits(logs.start_unix_ms)?;
-            if let Some(earlier) = fate.record.key.as_ref().and_then(|key| last_of_key.insert(key, fate)) {
-                fate.check_follows(earlier)?;
+        for tracked in histories.iter().filter(|_| is_ordered) {
+            tracked.check_waits(logs.start_unix_ms)?;
+            if let Some(earlier) = tracked.record.key.as_ref().and_then(|key| last_of_key.insert(key, tracked)) {
+                tracked.check_follows(earlier)?;
             }
         }
         Ok(())
     }
 }
 
-impl Fate<'_> {
+impl RecordHistory<'_> {
     fn require(&self, holds: bool, invariant: &'static str) -> Result<(), Violation> {
         if holds { Ok(()) } else { Err(Violation::new(invariant, format!("{self:?}"))) }
     }

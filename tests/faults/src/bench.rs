@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// A measurement under way.
+/// A running measurement.
 pub struct Bench {
     /// The network namespaces and their links.
     pub lab: Lab,
@@ -24,9 +24,7 @@ pub struct Bench {
     pub stop: Stop,
     /// This process's history file.
     pub journal: Journal,
-    /// The results.
     pub figures: Figures,
-    /// The measurement's directory.
     pub dir: PathBuf,
     /// The paths of the programs, and their settings.
     pub place: Place,
@@ -43,7 +41,7 @@ impl Bench {
         let kernel = crate::run::kernel();
         History::write_header(&dir, &Header { version: versions.join(", "), clients, kernel, ..Default::default() })?;
         let (journal, figures) = (Journal::create(&dir, name)?, Figures::open(&dir)?);
-        report::say(&format!("{} in {}", versions.join(", "), dir.display()));
+        report::print_line(&format!("{} in {}", versions.join(", "), dir.display()));
         Ok(Bench { lab, stop, journal, figures, dir, place: place.clone(), topics: 0 })
     }
 
@@ -57,11 +55,11 @@ impl Bench {
             (0..brokers.len().min(3)).map(|n| brokers[(at + n) % brokers.len()]).collect()
         };
         let replicas: Vec<Vec<i32>> = leaders.iter().map(replicas).collect();
-        create_topic(&brokers, &topic, &replicas, cluster.patience(), &self.stop)?;
+        create_topic(&brokers, &topic, &replicas, cluster.wait_timeout(), &self.stop)?;
         Ok(Target { bootstrap: cluster.bootstrap(), topic, partitions: i32::try_from(leaders.len())? })
     }
 
-    /// Start a client.
+    /// Starts a client.
     pub fn client(&self, library: Library, role: Role, rate: f64, writer: i64, target: &Target) -> Result<Client> {
         let name = format!("{}-{}-{}", target.topic, library.name(), role.name());
         let group = format!("{}-{}", target.topic, library.name());
@@ -73,19 +71,19 @@ impl Bench {
     /// cold broker may take seconds to send the first one, and until then a fault has nothing to
     /// interrupt.
     pub fn await_acks(&self, producer: &mut Client, target: &Target, longer: Duration) -> Result<()> {
-        let end = Instant::now() + CLIENT_PATIENCE;
+        let end = Instant::now() + CLIENT_TIMEOUT;
         loop {
             let lines = load_lines(&path(&self.dir, &producer.plan.name)).unwrap_or_default();
             let acked: HashSet<i32> = lines.iter().filter_map(|l| ack_of(&l.op)).collect();
             if (0..target.partitions).all(|p| acked.contains(&p)) {
                 return self.stop.sleep(longer);
             }
-            if let Some(gone) = producer.deserted() {
+            if let Some(gone) = producer.unexpected_exit() {
                 bail!("{gone}");
             }
             if Instant::now() > end {
-                let (name, patience) = (&producer.plan.name, CLIENT_PATIENCE.as_secs());
-                bail!("{name} had acknowledgements of {} partitions after {patience} s", acked.len());
+                let (name, timeout) = (&producer.plan.name, CLIENT_TIMEOUT.as_secs());
+                bail!("{name} had acknowledgements of {} partitions after {timeout} s", acked.len());
             }
             self.stop.sleep(Duration::from_millis(100))?;
         }
@@ -117,7 +115,10 @@ impl Bench {
             let there: HashSet<i64> = whole.rows.iter().map(|(_, v)| *v).collect();
             let gone = facts.acks.iter().filter(|a| a.p == p && !there.contains(&a.v)).count();
             if gone > 0 {
-                report::say(&format!("{}, partition {p}: {gone} acknowledged records are not there", target.topic));
+                report::print_line(&format!(
+                    "{}, partition {p}: {gone} acknowledged records are not there",
+                    target.topic
+                ));
                 lost += gone;
             }
         }
@@ -151,7 +152,7 @@ impl Bench {
         if met && !keep {
             data.iter().filter(|data| data.exists()).try_for_each(std::fs::remove_dir_all)?;
         }
-        report::say(&format!("the table again: make faults-table RUN={}", dir.display()));
+        report::print_line(&format!("the table again: make faults-table RUN={}", dir.display()));
         Ok(if met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
@@ -197,4 +198,4 @@ pub fn milliseconds(time: Time) -> f64 {
 /// cluster is healthy.
 const READ_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for a client. Records in flight may take a producer's whole delivery timeout.
-pub const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
+pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(150);

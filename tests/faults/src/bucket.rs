@@ -30,7 +30,7 @@ fn port() -> u32 {
 
 /// The server, which ends with the lab.
 pub struct Bucket {
-    /// Its objects and credentials.
+    /// The directory with its objects and credentials.
     pub dir: PathBuf,
     process: Processes,
 }
@@ -43,7 +43,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// A server that does not run yet.
+    /// Prepares the server without starting it.
     pub fn new(run_dir: &Path) -> Self {
         Self { dir: run_dir.join("bucket"), process: Processes::new(run_dir, "bucket", SERVER) }
     }
@@ -84,13 +84,13 @@ impl Bucket {
         self.process.signal(SERVER, signal)
     }
 
-    /// kill -9.
+    /// Sends SIGKILL to the server.
     pub fn kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)?;
         self.process.wait(SERVER).map(drop)
     }
 
-    /// Those of `nodes` that have sent an upload which the server has not read.
+    /// The `nodes` that have sent an upload which the server has not read.
     pub fn uploaders(&mut self, mut nodes: Vec<i32>) -> Result<Vec<i32>> {
         let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", self.process.pid(SERVER)?.as_raw_nonzero()))?;
         nodes.retain(|node| sockets.lines().any(|line| unread_bytes(line, *node) >= Some(UPLOAD_BYTES_MIN)));

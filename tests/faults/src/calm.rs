@@ -5,7 +5,7 @@
 //! and from the terms that the quorum went through. Every fence, election and ISR change is shown
 //! with its cause.
 
-use crate::bench::{Bench, CLIENT_PATIENCE, Case, errors_since, milliseconds};
+use crate::bench::{Bench, CLIENT_TIMEOUT, Case, errors_since, milliseconds};
 use crate::cluster::Cluster;
 use crate::facts::Facts;
 use crate::figures::{Goal, Unit};
@@ -32,19 +32,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The measurement fails if no node serves the event log for this long.
 const BLIND_MAX: Duration = Duration::from_secs(60);
 
-/// What to measure.
+/// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CalmArguments {
-    /// Seconds of each
+    /// Duration of each condition, in seconds
     #[arg(long, env = "FAULTS_SECONDS", default_value_t = 3600)]
     seconds: u64,
-    /// Conditions, one after the other; several at once as in cpu+disk
+    /// Conditions to apply in turn; join several with +, as in cpu+disk
     #[arg(long, env = "CONDITIONS", value_delimiter = ',', default_value = "cpu,jitter,disk")]
     conditions: Vec<String>,
-    /// Which clients
+    /// Client libraries
     #[arg(long, env = "CLIENTS", value_delimiter = ',', value_enum, default_value = "librdkafka")]
     clients: Vec<Library>,
-    /// Records a second, of all producers together
+    /// Records per second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
@@ -80,38 +80,38 @@ const WIDTH_MAX: usize = 240;
 /// Milliseconds. A slower synced write means a hung disk, for which leaderships move by design.
 const HUNG_DISK_MS: f64 = 2000.0;
 
-fn conditions_of(words: &str) -> Result<Vec<Condition>> {
+fn conditions_of(names: &str) -> Result<Vec<Condition>> {
     let one = |word: &str| {
         Condition::from_str(word.trim(), true).map_err(|_| {
             anyhow::anyhow!("there is no condition `{word}`: there are cpu, jitter, disk, also as cpu+disk")
         })
     };
     // `none` measures the baseline.
-    if words == "none" { Ok(Vec::new()) } else { words.split('+').map(one).collect() }
+    if names == "none" { Ok(Vec::new()) } else { names.split('+').map(one).collect() }
 }
 
 /// Runs the measurement under each set of conditions in turn.
 pub fn run(arguments: &CalmArguments, stop: Stop) -> Result<ExitCode> {
     let mut all = Vec::new();
-    for words in &arguments.conditions {
-        all.push((words.as_str(), conditions_of(words)?));
+    for names in &arguments.conditions {
+        all.push((names.as_str(), conditions_of(names)?));
     }
     let dir = arguments.place.directory_for("calm")?;
     let place = Place { dir: Some(dir.clone()), ..arguments.place.clone() };
     let mut nodes = Nodes::new(&place.rookery, &dir, &[NodeRole::Both; 3], &place.settings)?;
     let mut bench = Bench::create(NODES, &place, stop, "calm", &[nodes.version()])?;
     nodes.start_all(&bench.lab, &bench.stop)?;
-    for (words, conditions) in all {
-        stretch(&mut bench, &mut nodes, words, &conditions, arguments)?;
+    for (names, conditions) in all {
+        measure_period(&mut bench, &mut nodes, names, &conditions, arguments)?;
     }
     bench.end(&nodes.data())
 }
 
-/// Measures one period under `conditions`, whose name is `words`.
-fn stretch(
+/// Measures one period under `conditions`, which the report calls `names`.
+fn measure_period(
     bench: &mut Bench,
     nodes: &mut Nodes,
-    words: &str,
+    names: &str,
     conditions: &[Condition],
     arguments: &CalmArguments,
 ) -> Result<()> {
@@ -132,39 +132,40 @@ fn stretch(
     let isolated_before = isolations(nodes)?;
     let (began, disk) = (Clock::now(), DiskProbe::start(&bench.dir));
     let mut harsh = Harsh::begin(&bench.lab, conditions, &nodes.ids(), &bench.place.runtimes.programs, &bench.dir)?;
-    report::say(&format!("{words}: for {} s", arguments.seconds));
+    report::print_line(&format!("{names}: for {} s", arguments.seconds));
     let end = Instant::now() + Duration::from_secs(arguments.seconds);
     while Instant::now() < end {
         bench.stop.sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())))?;
-        seen.look(bench, nodes)?;
-        let gone = [nodes.unexpected_exits(), clients.iter_mut().filter_map(Client::deserted).collect()].concat();
+        seen.poll(bench, nodes)?;
+        let gone =
+            [nodes.unexpected_exits(), clients.iter_mut().filter_map(Client::unexpected_exit).collect()].concat();
         if !gone.is_empty() {
             bail!("{}", gone.join("; "));
         }
     }
     let effect = harsh.seen()?;
-    report::say(&format!("{words}: {effect}"));
-    bench.note(format!("{words}: {effect}"))?;
+    report::print_line(&format!("{names}: {effect}"));
+    bench.note(format!("{names}: {effect}"))?;
     harsh.end(&bench.lab)?;
     let ended = Clock::now();
     let disk: Vec<f64> = disk.stop()?.into_iter().map(milliseconds).collect();
     let slowest = disk.iter().copied().fold(0.0, f64::max);
     if slowest > HUNG_DISK_MS {
-        report::say(&format!(
-            "{words}: the disk took {slowest:.0} ms for one synced write: it hung, whoever kept it busy"
+        report::print_line(&format!(
+            "{names}: the disk took {slowest:.0} ms for one synced write: it hung, whoever kept it busy"
         ));
     }
     bench.stop.sleep(AFTER)?;
     nodes.await_healthy(&bench.stop)?;
-    seen.look(bench, nodes)?;
+    seen.poll(bench, nodes)?;
     let mut history = History::default();
     let (producers, readers): (Vec<_>, Vec<_>) = clients.into_iter().partition(|c| c.plan.role == Role::Producer);
     for client in producers.into_iter().chain(readers) {
         let name = client.plan.name.clone();
-        client.wait(CLIENT_PATIENCE, &bench.stop)?;
+        client.wait(CLIENT_TIMEOUT, &bench.stop)?;
         history.by.extend(bench.lines_of(&name)?.by);
     }
-    let of = Case { case: words, broker: "rookery", n: 1 };
+    let of = Case { case: names, broker: "rookery", n: 1 };
     for (name, kinds, allowed) in COUNTED {
         let count: usize = kinds.iter().filter_map(|kind| seen.counts.get(*kind)).sum();
         let goal = if allowed { None } else { Goal::none() };
@@ -179,10 +180,10 @@ fn stretch(
     }
     let facts = Facts::of(&history);
     let anomalies = checkers::all(&facts);
-    anomalies.iter().take(10).for_each(|a| report::say(&format!("{}: {}", a.name, a.what)));
+    anomalies.iter().take(10).for_each(|a| report::print_line(&format!("{}: {}", a.name, a.what)));
     bench.keep(&of, "anomalies", Unit::Count, Goal::none(), vec![anomalies.len() as f64])?;
     let errors = errors_since(&history, began);
-    errors.iter().take(10).for_each(|error| report::say(&format!("a client: {error}")));
+    errors.iter().take(10).for_each(|error| report::print_line(&format!("a client: {error}")));
     let errors = vec![errors.len() as f64];
     bench.keep(&of, "errors of clients", Unit::Count, Goal::none(), errors)?;
     let gap = report::longest_gap(&facts, began, ended).context("nothing was acknowledged")?;
@@ -212,7 +213,7 @@ impl EventWatcher {
     }
 
     /// Reads the events since the last poll.
-    fn look(&mut self, bench: &Bench, nodes: &Nodes) -> Result<()> {
+    fn poll(&mut self, bench: &Bench, nodes: &Nodes) -> Result<()> {
         loop {
             let page = match nodes.events(Some(self.next)) {
                 Ok(page) => page,
@@ -239,7 +240,7 @@ impl EventWatcher {
         let counted = COUNTED.iter().any(|(_, kinds, _)| kinds.contains(&event.kind.as_str()));
         if (counted || SHOWN_TOO.contains(&event.kind.as_str())) && *count <= SHOWN_LINES_MAX {
             let shown: String = line.chars().take(WIDTH_MAX).collect();
-            report::say(&format!("    {shown}{}", if shown.len() < line.len() { " …" } else { "" }));
+            report::print_line(&format!("    {shown}{}", if shown.len() < line.len() { " …" } else { "" }));
         }
         Ok(())
     }

@@ -12,10 +12,10 @@ use std::ops::DerefMut;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Where clients connect.
+/// The port of the Kafka listener.
 pub const KAFKA_PORT: u16 = 9092;
 
-/// Where a node's clients connect.
+/// The address of a node's Kafka listener.
 pub fn address(id: i32) -> SocketAddr {
     (Port::Node(id).address(), KAFKA_PORT).into()
 }
@@ -27,8 +27,8 @@ pub trait Cluster: DerefMut<Target = Processes> {
     /// The broker's version string.
     fn version(&self) -> String;
     /// The timeout of every wait for the cluster.
-    fn patience(&self) -> Duration;
-    /// Start a node.
+    fn wait_timeout(&self) -> Duration;
+    /// Starts a node.
     fn start(&mut self, lab: &Lab, id: i32) -> Result<()>;
     /// Fails, with the reason, while the node does not serve clients.
     fn ready(&self, id: i32) -> Result<()>;
@@ -39,7 +39,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
     /// Where the nodes keep their data.
     fn data(&self) -> Vec<PathBuf>;
 
-    /// The nodes that clients speak to.
+    /// The ids of the nodes that serve clients.
     fn brokers(&self) -> Vec<i32> {
         self.ids()
     }
@@ -49,9 +49,9 @@ pub trait Cluster: DerefMut<Target = Processes> {
         self.brokers().into_iter().map(|id| address(id).to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// Wait until a node says that it is ready.
-    fn wait_ready(&mut self, id: i32, patience: Duration, stop: &Stop) -> Result<()> {
-        let end = Instant::now() + patience;
+    /// Waits until a node reports that it is ready.
+    fn wait_ready(&mut self, id: i32, timeout: Duration, stop: &Stop) -> Result<()> {
+        let end = Instant::now() + timeout;
         loop {
             stop.check()?;
             let why = match self.ready(id) {
@@ -62,7 +62,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
                 bail!("node {id} ended ({status}): {}", self.last_line(id));
             }
             if Instant::now() > end {
-                bail!("node {id} is not ready after {} s: {why}", patience.as_secs());
+                bail!("node {id} is not ready after {} s: {why}", timeout.as_secs());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -70,7 +70,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
 
     /// Waits until the cluster is healthy, and returns that time.
     fn await_healthy(&mut self, stop: &Stop) -> Result<crate::history::Time> {
-        let (patience, end) = (self.patience(), Instant::now() + self.patience());
+        let (timeout, end) = (self.wait_timeout(), Instant::now() + self.wait_timeout());
         loop {
             let trouble = self.trouble();
             if trouble.is_empty() {
@@ -78,7 +78,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
             }
             let gone = self.unexpected_exits();
             if Instant::now() > end || !gone.is_empty() {
-                bail!("not well after {} s: {}", patience.as_secs(), [gone, trouble].concat().join("; "));
+                bail!("not well after {} s: {}", timeout.as_secs(), [gone, trouble].concat().join("; "));
             }
             stop.sleep(Duration::from_millis(50))?;
         }
@@ -90,7 +90,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
             self.start(lab, id)?;
         }
         for id in self.ids() {
-            self.wait_ready(id, self.patience(), stop)?;
+            self.wait_ready(id, self.wait_timeout(), stop)?;
         }
         if let Some(credentials) = crate::security::credentials() {
             crate::faults::retry_on_nodes(&self.brokers(), stop, |broker| credentials.create_user(broker))?;

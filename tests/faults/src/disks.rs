@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Bytes of a disk; the watermarks of a node are an eighth and a quarter of it at most.
+/// The size of a disk in bytes. A node's watermarks are at most an eighth and a quarter of it.
 pub const SMALL: u64 = 1 << 30;
 /// Bytes of a disk on which a node recycles journal segments: that takes 4 GiB of free space.
 pub const LARGE: u64 = 12 << 30;
@@ -22,14 +22,12 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between retries.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// One disk.
+/// The file system of one node.
 #[derive(Debug, Clone)]
 pub struct Disk {
     image: PathBuf,
     device: String,
-    /// Where it is mounted.
     pub mount: PathBuf,
-    /// Its size.
     pub bytes: u64,
 }
 
@@ -75,7 +73,7 @@ impl Disks {
         found.map(|(_, disk)| disk).context("this node has no disk of its own")
     }
 
-    /// Where each node's data lies.
+    /// The data directory of each node.
     pub fn data(&self) -> Vec<(i32, PathBuf)> {
         self.all.iter().map(|(id, disk)| (*id, disk.data())).collect()
     }
@@ -132,7 +130,7 @@ impl Disk {
         self.device.trim_start_matches("/dev/")
     }
 
-    /// Bytes that may still be written.
+    /// The free space in bytes.
     pub fn available(&self) -> Result<u64> {
         let found = rustix::fs::statvfs(&self.mount)?;
         Ok(found.f_bavail * found.f_frsize)
@@ -177,7 +175,7 @@ impl Disk {
     /// unwritten data.
     pub fn unmount(&self) -> Result<()> {
         let end = Instant::now() + WAIT_TIMEOUT;
-        // Processes that were killed a moment ago may still be going.
+        // Processes that were killed a moment ago may not have exited yet.
         while let Err(error) = run("umount", &[&text(&self.mount)]) {
             if Instant::now() > end {
                 return Err(error);
@@ -202,7 +200,7 @@ impl Disk {
     }
 }
 
-/// Thaw, unmount, detach: in whatever state the disk is.
+/// Unfreezes, unmounts and detaches a disk, whatever its state.
 fn take_away(device: &str) -> Result<()> {
     let end = Instant::now() + WAIT_TIMEOUT;
     loop {

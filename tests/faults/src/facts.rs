@@ -12,20 +12,20 @@ use std::ops::Range;
 pub struct Ack {
     /// When the client reported the acknowledgement.
     pub t: Time,
-    /// When it was given to the client.
+    /// When the application passed it to the client.
     pub sent: Time,
     /// The value.
     pub v: Value,
     /// The partition.
     pub p: i32,
-    /// At which offset; -1 if the client was not told.
+    /// The offset, or -1 if the acknowledgement had none.
     pub o: Offset,
 }
 
 /// A whole partition as it was read after healing.
 #[derive(Debug, Clone)]
 pub struct Read<'a> {
-    /// When it had been read.
+    /// When the read ended.
     pub t: Time,
     /// The number of the pass over all partitions, from 0.
     pub pass: u32,
@@ -33,7 +33,7 @@ pub struct Read<'a> {
     pub p: i32,
     /// The leader that served the read.
     pub leader: i32,
-    /// Every record.
+    /// The offset and value of every record.
     pub rows: Vec<(Offset, Value)>,
     /// The batches that contained the records.
     pub batches: &'a [Batch],
@@ -47,14 +47,14 @@ impl Read<'_> {
     }
 }
 
-/// Records that a client was given, in its order.
+/// Records that a consumer received, in order.
 #[derive(Debug, Clone)]
 pub struct Poll<'a> {
-    /// When.
+    /// When the consumer received them.
     pub t: Time,
     /// The client process.
     pub by: &'a str,
-    /// Of which partition.
+    /// The partition.
     pub p: i32,
     /// Offset and value.
     pub rows: &'a [(Offset, Value)],
@@ -67,9 +67,8 @@ pub struct Register<'a> {
     pub since: Time,
     /// When it ended; [`NEVER`] if its outcome is unknown.
     pub until: Time,
-    /// The group id.
     pub group: &'a str,
-    /// Of which partition.
+    /// The partition.
     pub p: i32,
     /// The committed offset.
     pub o: Offset,
@@ -80,7 +79,6 @@ pub struct Register<'a> {
 pub struct Injected {
     /// Its number in the run.
     pub id: u32,
-    /// The fault's name.
     pub name: String,
     /// The affected nodes and the fault's parameters.
     pub detail: String,
@@ -101,44 +99,44 @@ pub struct Awaited<'a> {
     pub t: Time,
     /// The condition.
     pub what: &'a str,
-    /// Whether it came true.
+    /// Whether the condition was met.
     pub reached: bool,
-    /// What was seen last.
+    /// The result of the last check.
     pub detail: &'a str,
 }
 
 /// The indexed history of one run.
 #[derive(Debug, Default)]
 pub struct Facts<'a> {
-    /// Every value that was ever given to a client: when, where to, by whom.
+    /// The send time, partition and client process of every value.
     pub sent: HashMap<Value, (Time, i32, &'a str)>,
-    /// Acknowledged ones, by time.
+    /// The acknowledged values, in time order.
     pub acks: Vec<Ack>,
     /// Values that were certainly never sent.
     pub failed: HashSet<Value>,
-    /// Values whose outcome a client could not tell.
+    /// Values whose outcome is unknown.
     pub unknown: HashMap<Value, Time>,
-    /// What readers without group were given.
+    /// The records that consumers without a group received.
     pub polls: Vec<Poll<'a>>,
-    /// What members of groups were given, and which group.
+    /// The records that group members received, with the group.
     pub delivered: Vec<(&'a str, Poll<'a>)>,
-    /// Commits: acknowledged and unknown.
+    /// The offset commits that were acknowledged, or whose outcome is unknown.
     pub commits: Vec<Register<'a>>,
     /// Reads of committed offsets.
     pub committed: Vec<Register<'a>>,
     /// Topic creation requests.
     pub created: Vec<(Time, &'a str, Outcome)>,
-    /// Topics that were there in the end.
+    /// The topics that existed at the end of the run.
     pub topics: Option<(Time, HashSet<&'a str>)>,
     /// Partitions as read after healing.
     pub reads: Vec<Read<'a>>,
-    /// The fate of the records that faults wrote to their own topics.
+    /// Where the records that faults wrote to their own topics were found.
     pub accounts: Vec<(Time, &'a crate::faults::Account)>,
     /// The conditions that the run waited for.
     pub awaited: Vec<Awaited<'a>>,
     /// Errors that clients reported: time, client and text.
     pub troubles: Vec<(Time, &'a str, &'a str)>,
-    /// Faults in their order.
+    /// The faults in the order of their injection.
     pub faults: Vec<Injected>,
     /// Faults that cannot be injected on this machine, each with the reason.
     pub not_here: Vec<(&'a str, &'a str)>,
@@ -162,7 +160,7 @@ pub struct Facts<'a> {
     pub schema: crate::schema::Ledger<'a>,
 }
 
-/// Later than everything.
+/// The end time of an operation whose outcome is unknown.
 pub const NEVER: Time = Time::MAX;
 
 impl<'a> Facts<'a> {
@@ -262,13 +260,13 @@ impl<'a> Facts<'a> {
         held
     }
 
-    /// From the first fault until all is healed.
+    /// The period from the first fault until all faults are healed.
     pub fn fault_period(&self) -> Range<Time> {
         self.phase(Phase::Faults).unwrap_or(0)..self.phase(Phase::Settle).unwrap_or(NEVER)
     }
 
     /// When a part of the run began.
-    pub fn phase(&self, wanted: Phase) -> Option<Time> {
-        self.phases.iter().find(|(_, p)| *p == wanted).map(|(t, _)| *t)
+    pub fn phase(&self, sought: Phase) -> Option<Time> {
+        self.phases.iter().find(|(_, p)| *p == sought).map(|(t, _)| *t)
     }
 }

@@ -2,7 +2,7 @@
 //! a Markdown table. The table depends only on those lines, so it can be rebuilt, also from several
 //! runs.
 
-use crate::report::say;
+use crate::report::print_line;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
@@ -44,39 +44,37 @@ impl Goal {
     }
 }
 
-/// How values are put together.
+/// The unit of a figure, which decides how its values are aggregated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Unit {
-    /// Seconds: a distribution.
+    /// Shown as a distribution.
     Seconds,
-    /// Milliseconds: a distribution.
+    /// Shown as a distribution.
     Milliseconds,
-    /// How many: a sum.
+    /// Shown as a sum.
     Count,
 }
 
-/// A line: one figure of one repetition.
+/// One line of `figures.jsonl`: one figure of one repetition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Figure {
-    /// What was done, such as `kill leader`.
+    /// The scenario, such as `kill leader`.
     pub case: String,
-    /// To which broker.
+    /// The broker implementation.
     pub broker: String,
     /// What was measured, such as `producer`.
     pub figure: String,
-    /// The unit of the values.
     pub unit: Unit,
-    /// Which repetition, from 1.
+    /// The repetition, from 1.
     pub n: usize,
-    /// What it should be.
+    /// The bounds that the figure should meet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub goal: Option<Goal>,
-    /// The measured values.
     pub values: Vec<f64>,
 }
 
-/// The file of a run.
+/// The `figures.jsonl` of a run.
 pub struct Figures {
     file: File,
     path: PathBuf,
@@ -133,12 +131,12 @@ fn values(all: &[Figure], case: &str, broker: &str, figure: &str) -> Vec<f64> {
     values
 }
 
-/// Nearest rank: of twenty, p99 is the longest.
+/// A percentile by the nearest-rank method, so the p99 of twenty values is the largest.
 pub fn percentile(sorted: &[f64], q: usize) -> Option<f64> {
     sorted.get((sorted.len() * q).div_ceil(100).max(1) - 1).copied()
 }
 
-/// Names in the order in which they first came.
+/// The distinct names, in the order of their first occurrence.
 fn in_order<'f>(names: impl Iterator<Item = &'f str>) -> Vec<&'f str> {
     let mut found: Vec<&str> = Vec::new();
     for name in names {
@@ -171,12 +169,12 @@ fn cell(sorted: &[f64], unit: Unit) -> String {
 /// Describes the comparison with each bound, and returns whether the goal is met.
 fn judge(goal: &Goal, all: &[Figure], of: &Figure) -> (Vec<String>, bool) {
     let found = values(all, &of.case, &of.broker, &of.figure);
-    let (mut said, mut met) = (Vec::new(), true);
+    let (mut comparisons, mut met) = (Vec::new(), true);
     let mut hold = |what: String, is: Option<f64>, bound: f64| {
         let holds = is.is_some_and(|is| is <= bound);
         met &= holds;
         let is = is.map_or("nothing".to_owned(), |is| number(is, of.unit));
-        said.push(format!("{what} {is} {} {}", if holds { "≤" } else { ">" }, number(bound, of.unit)));
+        comparisons.push(format!("{what} {is} {} {}", if holds { "≤" } else { ">" }, number(bound, of.unit)));
     };
     if let Some(bound) = goal.p50 {
         hold("p50".to_owned(), percentile(&found, 50), bound);
@@ -192,25 +190,32 @@ fn judge(goal: &Goal, all: &[Figure], of: &Figure) -> (Vec<String>, bool) {
     if let Some(bound) = goal.sum {
         hold("in all".to_owned(), Some(found.iter().sum()), bound);
     }
-    (said, met)
+    (comparisons, met)
 }
 
-/// A table with a row per case and broker, then a line per goal; whether all are met.
+/// Prints a table with a row per case and broker, then a line per goal. Returns whether all are
+/// met.
 fn show(all: &[Figure]) -> bool {
     let lines = table(all);
-    say("");
-    lines.iter().for_each(|line| say(line));
-    say("");
+    print_line("");
+    lines.iter().for_each(|line| print_line(line));
+    print_line("");
     let mut seen = Vec::new();
     let mut all_met = true;
     for figure in all {
         let key = (&figure.case, &figure.broker, &figure.figure);
         let Some(goal) = figure.goal.as_ref().filter(|_| !seen.contains(&key)) else { continue };
         seen.push(key);
-        let (said, met) = judge(goal, all, figure);
+        let (comparisons, met) = judge(goal, all, figure);
         all_met &= met;
         let verdict = if met { "met   " } else { "MISSED" };
-        say(&format!("{verdict} {}, {}, {}: {}", figure.broker, figure.case, figure.figure, said.join(", ")));
+        print_line(&format!(
+            "{verdict} {}, {}, {}: {}",
+            figure.broker,
+            figure.case,
+            figure.figure,
+            comparisons.join(", ")
+        ));
     }
     all_met
 }

@@ -10,7 +10,7 @@
 //! then on the next, and only then the next fault, so that a slow period on the machine affects
 //! them all. Only one cluster runs at a time, at the same addresses.
 
-use crate::bench::{Bench, CLIENT_PATIENCE, Case};
+use crate::bench::{Bench, CLIENT_TIMEOUT, Case};
 use crate::cluster::Cluster;
 use crate::faults::between;
 use crate::figures::{Goal, Unit};
@@ -40,22 +40,22 @@ const AFTER_PARTIAL_CUT: Duration = Duration::from_secs(8);
 /// measure that delay.
 const APART: Duration = Duration::from_secs(15);
 
-/// What to measure.
+/// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
 pub struct GapsArguments {
-    /// How often each
+    /// Repetitions of each case
     #[arg(long, env = "TIMES", default_value_t = 20)]
     times: usize,
-    /// What is done to the node
+    /// Faults to inject
     #[arg(long, env = "ACTIONS", value_delimiter = ',', value_enum, default_value = "kill,stop,isolate")]
     actions: Vec<Action>,
-    /// What the node is
+    /// Roles of the affected node
     #[arg(long, env = "VICTIMS", value_delimiter = ',', value_enum, default_value = "leader,controller,both")]
     victims: Vec<Victim>,
-    /// Which brokers, in turn
+    /// Broker implementations, which are measured in turn
     #[arg(long, env = "BROKERS", value_delimiter = ',', value_enum, default_value = "rookery")]
     brokers: Vec<Broker>,
-    /// Records a second
+    /// Records per second
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
@@ -64,16 +64,16 @@ pub struct GapsArguments {
     kafka: KafkaPlace,
 }
 
-/// Whose nodes.
+/// The broker implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Broker {
-    /// Ours
+    /// Rookery
     Rookery,
-    /// Apache Kafka's
+    /// Apache Kafka
     Kafka,
 }
 
-/// What is done.
+/// The fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Action {
     /// kill -9
@@ -88,7 +88,7 @@ enum Action {
     Link,
 }
 
-/// To whom.
+/// The role of the affected node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Victim {
     /// A leader that is not the active controller
@@ -163,7 +163,7 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
     bench.end(&data)
 }
 
-/// One repetition.
+/// Runs one repetition.
 fn once(
     bench: &mut Bench,
     subject: &mut Subject,
@@ -176,7 +176,7 @@ fn once(
     cluster.await_healthy(&bench.stop)?;
     let controller = cluster.controller()?;
     let mut others = [controller % NODES + 1, (controller + 1) % NODES + 1];
-    // The one that was broken longest ago.
+    // Choose the node whose last fault is the oldest.
     others.sort_by_key(|id| healed_at.get(id).copied());
     let [one, other] = others;
     // The first partition is the one that is probed.
@@ -204,9 +204,9 @@ fn once(
         Action::Split => cut(&(1..=NODES).filter(|id| *id != node).map(Port::Node).collect::<Vec<_>>())?,
         Action::Link => cut(&[Port::Node(other)])?,
     }
-    let patience = cluster.patience();
-    let acked = probe::first_ack(&cluster.ids(), &target.topic, 0, 800 * crate::history::WRITER_STEP, patience);
-    let Some(acked) = acked else { bail!("nothing was acknowledged within {} s", patience.as_secs()) };
+    let timeout = cluster.wait_timeout();
+    let acked = probe::first_ack(&cluster.ids(), &target.topic, 0, 800 * crate::history::WRITER_STEP, timeout);
+    let Some(acked) = acked else { bail!("nothing was acknowledged within {} s", timeout.as_secs()) };
     bench.stop.sleep(if matches!(action, Action::Split | Action::Link) { AFTER_PARTIAL_CUT } else { AFTER })?;
     let after = Clock::now();
     match action {
@@ -221,7 +221,7 @@ fn once(
     if action == Action::Link {
         healed_at.insert(other, Instant::now());
     }
-    client.wait(CLIENT_PATIENCE, &bench.stop)?;
+    client.wait(CLIENT_TIMEOUT, &bench.stop)?;
     let case = format!("{action:?} {victim:?}").to_lowercase();
     bench.note(format!(
         "{case} of {}, node {node}, {}: probe after {} ns",
@@ -238,7 +238,7 @@ fn once(
     let lost = bench.lost(cluster, &target, &facts)?;
     let (gap, probe) = (seconds(gap), seconds(acked - before));
     let each: Vec<f64> = report::longest_gaps(&facts, before, after).into_values().map(seconds).collect();
-    report::say(&format!(
+    report::print_line(&format!(
         "{} {case} {n}: producer {gap:.3} s (by partition {each:.3?}), probe {probe:.3} s",
         cluster.name()
     ));

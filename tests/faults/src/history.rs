@@ -16,23 +16,22 @@ use std::sync::Mutex;
 
 /// Nanoseconds of the monotonic clock.
 pub type Time = u64;
-/// What a record holds.
+/// The number in a record's value.
 pub type Value = i64;
-/// A place in a partition.
+/// An offset in a partition.
 pub type Offset = i64;
 
 /// The clock of all processes of a run.
 pub struct Clock;
 
 impl Clock {
-    /// Now.
     pub fn now() -> Time {
         let now = clock_gettime(ClockId::Monotonic);
         now.tv_sec.cast_unsigned() * 1_000_000_000 + now.tv_nsec.cast_unsigned()
     }
 }
 
-/// How a value is shown.
+/// Formats a value for reports.
 pub fn shown(value: Value) -> String {
     format!("w{}/{}", value / WRITER_STEP, value % WRITER_STEP)
 }
@@ -45,50 +44,49 @@ pub const WRITER_STEP: Value = 1_000_000_000;
 pub struct Header {
     /// The seed of the fault schedule.
     pub seed: u64,
-    /// Seconds of faults.
+    /// The duration of the faults.
     pub seconds: u64,
-    /// Faults that were chosen from.
+    /// The names of the selected faults.
     pub faults: Vec<String>,
-    /// Clients.
+    /// The client libraries.
     pub clients: Vec<String>,
-    /// What the clients did.
+    /// The workloads that the clients ran.
     #[serde(default)]
     pub workloads: Vec<Workload>,
     /// The version string of the binary.
     pub version: String,
-    /// The kernel.
+    /// The kernel's version.
     pub kernel: String,
-    /// The topic that is written to.
+    /// The topic of the plain workload.
     pub topic: String,
-    /// Its partitions, from 0.
+    /// The topic's partition count.
     pub partitions: i32,
 }
 
-/// A line.
+/// One line of a history file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Line {
-    /// When.
+    /// When the line was written.
     pub t: Time,
-    /// What.
     #[serde(flatten)]
     pub op: Op,
 }
 
-/// What happened.
+/// An operation or event in the history.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "kebab-case")]
 pub enum Op {
-    /// A producer gives a value to its client.
+    /// A producer passes a value to its client library.
     Send { p: i32, v: Value },
-    /// The client says that it is written, and where (-1: it does not know).
+    /// The client reports that the value was written at this offset, or at an unknown one (-1).
     Ack { v: Value, p: i32, o: Offset },
-    /// It was certainly never sent.
+    /// The value was certainly never sent.
     Fail { v: Value, error: String },
-    /// It may have been written, or not.
+    /// The value may or may not have been written.
     Unknown { v: Value, error: String },
-    /// A reader that follows its partitions by itself has got records: offset and value.
+    /// A consumer without a group has received records, each as its offset and value.
     Poll { p: i32, rows: Vec<(Offset, Value)> },
-    /// A member of a group has got records.
+    /// A group member has received records.
     Deliver { group: String, p: i32, rows: Vec<(Offset, Value)> },
     /// A group's offset commit has ended. Each offset is the next one to read.
     Commit { group: String, since: Time, offsets: Vec<(i32, Offset)>, outcome: Outcome },
@@ -120,17 +118,17 @@ pub enum Op {
     Mirror(crate::mirror::Event),
     /// An event of the schema workload.
     Schema(crate::schema::Event),
-    /// The fate of the records that a fault wrote to its own topic.
+    /// Where the records that a fault wrote to its own topic were found.
     Account(crate::faults::Account),
     /// A client reported an error, and continues.
     Trouble { error: String },
     /// A client library reported a problem that it recovers from by itself.
     Notice { error: String },
-    /// A part of the test begins.
+    /// A phase of the run begins.
     Phase { name: Phase },
-    /// A fault, in its phases.
+    /// A fault enters a phase.
     Fault { id: u32, name: String, phase: FaultPhase, detail: String },
-    /// Something that must become true after healing did, or did not in time.
+    /// A wait for a condition after healing has succeeded or timed out.
     Awaited { what: String, since: Time, reached: bool, detail: String },
 }
 
@@ -147,43 +145,43 @@ pub enum Outcome {
     Unknown,
 }
 
-/// Parts of a run.
+/// The phases of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// Clients run, nothing is broken yet.
+    /// Clients run without faults.
     Warm,
-    /// Faults come.
+    /// Faults are injected.
     Faults,
-    /// All is healed; producers stop.
+    /// All faults are healed, and the producers stop.
     Settle,
-    /// Everything is read.
+    /// All partitions are read back.
     Read,
-    /// The end: a history without it is not complete.
+    /// The run has ended. A history without this line is incomplete.
     End,
 }
 
-/// Phases of a fault.
+/// The phases of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultPhase {
-    /// It begins.
+    /// The fault begins.
     Inject,
     /// Its effect was confirmed.
     Effect,
-    /// It is undone.
+    /// The fault is undone.
     Heal,
-    /// The cluster says that all is well again.
+    /// The cluster reports that it is healthy again.
     Normal,
-    /// It cannot be done here.
+    /// The fault cannot be injected on this machine.
     NotHere,
 }
 
-/// The file that this process writes.
+/// The history file of this process.
 pub struct Journal(Mutex<BufWriter<File>>);
 
 impl Journal {
-    /// A new file in the run's history.
+    /// Creates a file in the run's history.
     pub fn create(run: &Path, name: &str) -> Result<Journal> {
         let path = path(run, name);
         fs::create_dir_all(path.parent().context("a run has a directory")?)?;
@@ -191,14 +189,14 @@ impl Journal {
         Ok(Journal(Mutex::new(BufWriter::new(file))))
     }
 
-    /// Add a line, now.
+    /// Appends a line with the current time.
     pub fn write(&self, op: Op) -> Result<Time> {
         let t = Clock::now();
         self.write_at(t, op)?;
         Ok(t)
     }
 
-    /// Add a line of a time that was taken before.
+    /// Appends a line with an earlier time.
     pub fn write_at(&self, t: Time, op: Op) -> Result<()> {
         let mut out = self.0.lock().map_err(|_| anyhow::anyhow!("a writer of the history panicked"))?;
         serde_json::to_writer(&mut *out, &Line { t, op })?;
@@ -208,22 +206,21 @@ impl Journal {
     }
 }
 
-/// Where a process writes.
+/// The path of a process's history file.
 pub fn path(run: &Path, name: &str) -> PathBuf {
     run.join("history").join(format!("{name}.jsonl"))
 }
 
-/// All that happened.
+/// The whole history of a run.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The parameters of the run.
     pub header: Header,
     /// The name of each process, and its lines in order.
     pub by: Vec<(String, Vec<Line>)>,
 }
 
 impl History {
-    /// Read a run.
+    /// Reads the history of a stored run.
     pub fn load(run: &Path) -> Result<History> {
         let at = run.join("run.json");
         let header = fs::read(&at).with_context(|| format!("no run in {}", run.display()))?;
@@ -241,20 +238,20 @@ impl History {
         Ok(History { header, by })
     }
 
-    /// Write the header.
+    /// Writes the header.
     pub fn write_header(run: &Path, header: &Header) -> Result<()> {
         fs::create_dir_all(run)?;
         fs::write(run.join("run.json"), serde_json::to_vec_pretty(header)?)?;
         Ok(())
     }
 
-    /// Every line with who made it; those of one process in its own order.
+    /// Every line with the name of its process. The lines of one process are in order.
     pub fn lines(&self) -> impl Iterator<Item = (&str, &Line)> {
         self.by.iter().flat_map(|(name, lines)| lines.iter().map(move |line| (name.as_str(), line)))
     }
 }
 
-/// What one process wrote.
+/// Reads the lines of one process.
 pub fn load_lines(file: &Path) -> Result<Vec<Line>> {
     let (mut lines, mut text) = (Vec::new(), Vec::new());
     let mut input = BufReader::new(File::open(file).with_context(|| format!("cannot read {}", file.display()))?);

@@ -23,21 +23,21 @@ const STREAMS: usize = 2;
 const SYNCERS: usize = 2;
 /// The largest share of idle time at which the cores still count as saturated.
 const IDLE_MAX: f64 = 0.03;
-/// Between two synced writes of our own.
+/// The interval between two synced writes of the probe.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
 
-/// What is harsh.
+/// A harsh condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Condition {
     /// One process per core that never sleeps, at the nodes' priority
     Cpu,
     /// Each packet from a node is delayed by 0 to 100 ms, keeping the order within a connection
     Jitter,
-    /// Two writers that stream, 8 MiB a sync, two that write small blocks and sync each
+    /// Two streaming writers that sync every 8 MiB, and two that sync every small block
     Disk,
 }
 
-/// Conditions that are there until this is dropped or ended.
+/// Active conditions. They last until this is ended or dropped.
 pub struct Harsh {
     processes: Vec<Child>,
     pumps: Vec<Pump>,
@@ -57,7 +57,7 @@ impl Harsh {
             idle_before: (0, 0),
         };
         fs::create_dir_all(&harsh.files)?;
-        // In a namespace of the lab, so that they end with it in whatever way.
+        // Run them in a namespace of the lab, so that removing the lab always ends them.
         let mut start = |script: String| -> Result<()> {
             let mut command = lab.command(Port::Clients(2), "sh");
             let command = command.args(["-c", &script]).stdin(Stdio::null()).stdout(Stdio::null());
@@ -137,30 +137,30 @@ impl Drop for Harsh {
     }
 }
 
-/// Ticks of all cores together: idle, and all.
+/// The idle ticks and the total ticks of all cores.
 fn idle() -> Result<(u64, u64)> {
     let stat = fs::read_to_string("/proc/stat")?;
     let ticks: Vec<u64> =
         stat.lines().next().unwrap_or_default().split_whitespace().skip(1).filter_map(|t| t.parse().ok()).collect();
     let [_, _, _, idle, waiting, ..] = ticks[..] else { bail!("/proc/stat says nothing of the cores") };
-    // Guests' time counts as the host's already.
+    // The kernel already includes guest time in the user time.
     Ok((idle + waiting, ticks.iter().take(8).sum()))
 }
 
-/// Synced writes of the test's own, a few a second: how long each takes.
+/// Measures the duration of a few synced writes per second.
 pub struct DiskProbe {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Result<Vec<u64>>>,
 }
 
 impl DiskProbe {
-    /// Begin, on the file system of this directory.
+    /// Starts the probe on the file system of this directory.
     pub fn start(dir: &Path) -> DiskProbe {
         let (stop, path) = (Arc::new(AtomicBool::new(false)), dir.join("disk-probe"));
-        let asked = Arc::clone(&stop);
+        let stop_requested = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             let (mut file, mut times) = (File::create(&path)?, Vec::new());
-            while !asked.load(Ordering::Relaxed) {
+            while !stop_requested.load(Ordering::Relaxed) {
                 let began = Clock::now();
                 file.write_all(&[0; 4096])?;
                 file.sync_data()?;

@@ -26,20 +26,20 @@ const CLUSTER_ID: &str = "faultsKafkaCluster001A";
 /// A broker is fenced after nine seconds of silence, and a replica may be behind for thirty.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The timeout of one request. It allows for a garbage collection pause.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where Apache Kafka is.
+/// The command-line options for Apache Kafka.
 #[derive(Debug, Clone, clap::Args)]
 pub struct KafkaPlace {
-    /// Folder of Apache Kafka's jars: `tests/clients/setup kafka` makes one, and says where
+    /// Directory with Apache Kafka's jars, as printed by `tests/clients/setup kafka`
     #[arg(long, env = "KAFKA_LIBS")]
     pub kafka_libs: Option<PathBuf>,
-    /// Heap of each of its nodes
+    /// Heap size of each Kafka node
     #[arg(long, env = "KAFKA_HEAP", default_value = "1G")]
     pub kafka_heap: String,
 }
 
-/// All nodes.
+/// The nodes of a Kafka cluster.
 pub struct KafkaNodes {
     libs: PathBuf,
     heap: String,
@@ -86,12 +86,13 @@ impl KafkaNodes {
         command.arg("-cp").arg(self.libs.join("*"));
     }
 
-    /// Write a node's settings and format its directory.
+    /// Writes a node's settings and formats its directory.
     fn format(&self, id: i32) -> Result<()> {
         let (data, ids) = (self.data_of(id), self.ids());
         fs::create_dir_all(&data)?;
         let controller = |n: i32| format!("{}:{CONTROLLER_PORT}", Port::Node(n).address());
-        let list = |say: &dyn Fn(i32) -> String| ids.iter().map(|n| say(*n)).collect::<Vec<_>>().join(",");
+        let list =
+            |print_line: &dyn Fn(i32) -> String| ids.iter().map(|n| print_line(*n)).collect::<Vec<_>>().join(",");
         let (replicas, in_sync) = (ids.len().min(3), if ids.len() < 3 { 1 } else { 2 });
         let properties = data.join("server.properties");
         let host = Port::Node(id).address();
@@ -121,8 +122,8 @@ impl KafkaNodes {
         command.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "--initial-controllers", &voters, "-c"]);
         let done = command.arg(properties).output().context("cannot run java")?;
         if !done.status.success() {
-            let said = [done.stdout, done.stderr].map(|b| String::from_utf8_lossy(&b).trim().to_owned()).join("\n");
-            bail!("formatting the directory of Kafka's node {id}: {said}");
+            let output = [done.stdout, done.stderr].map(|b| String::from_utf8_lossy(&b).trim().to_owned()).join("\n");
+            bail!("formatting the directory of Kafka's node {id}: {output}");
         }
         Ok(())
     }
@@ -134,10 +135,10 @@ impl KafkaNodes {
             DescribeQuorumRequest { topics: vec![RequestTopicData { topic_name: METADATA_TOPIC.into(), partitions }] };
         let mut last = None;
         for id in self.ids() {
-            let deadline = Instant::now() + ANSWER_MAX;
-            let asked =
+            let deadline = Instant::now() + RESPONSE_TIMEOUT;
+            let described =
                 Wire::open(address(id), deadline).and_then(|mut w| w.request(&request, DESCRIBE_QUORUM, deadline));
-            match asked.map(|answer| answer.topics.into_iter().flat_map(|t| t.partitions).next()) {
+            match described.map(|response| response.topics.into_iter().flat_map(|t| t.partitions).next()) {
                 Ok(Some(quorum)) if quorum.error_code == 0 && quorum.leader_id >= 0 => return Ok(quorum),
                 Ok(_) => last = Some(anyhow::anyhow!("no active controller is known at node {id}")),
                 Err(error) => last = Some(error.context(format!("node {id}"))),
@@ -148,7 +149,7 @@ impl KafkaNodes {
 
     /// The missing brokers and unhealthy partitions in one node's metadata.
     fn trouble_at(&self, id: i32) -> Result<Vec<String>> {
-        let deadline = Instant::now() + ANSWER_MAX;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         let metadata = Wire::open(address(id), deadline)?.metadata(None, deadline)?;
         let mut trouble = Vec::new();
         for broker in self.ids() {
@@ -176,7 +177,7 @@ impl Cluster for KafkaNodes {
         format!("Apache Kafka {}", self.version)
     }
 
-    fn patience(&self) -> Duration {
+    fn wait_timeout(&self) -> Duration {
         WAIT_TIMEOUT
     }
 
@@ -194,9 +195,9 @@ impl Cluster for KafkaNodes {
         self.spawn(id, command)
     }
 
-    /// It names itself among the brokers: it is registered, not fenced, and serves.
+    /// A node is ready once its metadata lists it as a broker: it is then registered and unfenced.
     fn ready(&self, id: i32) -> Result<()> {
-        let deadline = Instant::now() + ANSWER_MAX;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         let metadata = Wire::open(address(id), deadline)?.metadata(Some(METADATA_TOPIC), deadline)?;
         if !metadata.brokers.iter().any(|b| b.node_id == id) {
             bail!("it is not among the brokers yet");

@@ -24,12 +24,12 @@ pub enum Port {
     Node(i32),
     /// One of the two client namespaces, 1 or 2.
     Clients(u8),
-    /// This process: it starts, watches and probes.
+    /// This process, which starts, watches and probes the nodes.
     Observer,
 }
 
 impl Port {
-    /// Everyone in a lab of this many nodes.
+    /// All endpoints of a lab with this number of nodes.
     pub fn all(nodes: i32) -> Vec<Port> {
         (1..=nodes).map(Port::Node).chain([Port::Clients(1), Port::Clients(2), Port::Observer]).collect()
     }
@@ -42,7 +42,7 @@ impl Port {
     fn host(self) -> u8 {
         match self {
             Port::Node(id) => u8::try_from(id).unwrap_or(u8::MAX),
-            Port::Clients(room) => 100 + room,
+            Port::Clients(number) => 100 + number,
             Port::Observer => 200,
         }
     }
@@ -56,7 +56,7 @@ impl Port {
     pub fn interface(self) -> String {
         match self {
             Port::Node(id) => format!("n{id}"),
-            Port::Clients(room) => format!("c{room}"),
+            Port::Clients(number) => format!("c{number}"),
             Port::Observer => "o".to_owned(),
         }
     }
@@ -66,24 +66,22 @@ impl std::fmt::Display for Port {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Port::Node(id) => write!(f, "node {id}"),
-            Port::Clients(room) => write!(f, "clients {room}"),
+            Port::Clients(number) => write!(f, "clients {number}"),
             Port::Observer => write!(f, "observer"),
         }
     }
 }
 
-/// Packets that do not arrive.
+/// A rule that drops packets between two endpoints.
 #[derive(Debug, Clone)]
 pub struct Loss {
-    /// Who sends.
     pub from: Vec<Port>,
-    /// To whom.
     pub to: Vec<Port>,
     /// The share of packets to drop; 100 is a cut.
     pub percent: u8,
 }
 
-/// The namespaces of one test; gone when dropped.
+/// The namespaces of one test. Dropping it removes them.
 pub struct Lab {
     prefix: String,
     ports: Vec<Port>,
@@ -151,12 +149,12 @@ impl Lab {
         within(&self.namespace(port), program)
     }
 
-    /// A command that will run where the bridge is.
+    /// A command that will run in the bridge's namespace.
     pub fn command_at_bridge(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         within(&self.bridge(), program)
     }
 
-    /// Drop these packets until [`Lab::restore`].
+    /// Drops these packets until [`Lab::restore`].
     pub fn cut(&self, name: &str, drops: &[Loss]) -> Result<()> {
         let mut rules = String::new();
         for drop in drops {
@@ -192,7 +190,7 @@ impl Lab {
         Ok(expressions.filter_map(|e| e["counter"]["packets"].as_u64()).sum())
     }
 
-    /// Let the packets through again.
+    /// Removes the rules of that name.
     pub fn restore(&self, name: &str) -> Result<()> {
         let done = self.command_at_bridge("nft").args(["delete", "table", "bridge", name]).status()?;
         if !done.success() {
@@ -225,7 +223,7 @@ pub fn lock(directory: &Path) -> Result<File> {
     Ok(file)
 }
 
-/// Remove labs whose process is gone.
+/// Removes the labs of harness processes that have exited.
 fn sweep() -> Result<()> {
     // Of two concurrent sweeps, the slower could detach a loop device that is already in use again.
     std::fs::create_dir_all("/run/lock/rookery-faults")?;
@@ -258,7 +256,7 @@ fn namespaces() -> Result<Vec<String>> {
     Ok(text.lines().filter_map(|l| l.split_whitespace().next()).map(str::to_owned).collect())
 }
 
-/// End what runs in the namespaces, then delete them.
+/// Kills the processes in the namespaces, and then deletes the namespaces.
 fn remove(prefix: &str) -> Result<()> {
     for name in namespaces()?.iter().filter(|n| n.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('-'))) {
         let pids = Command::new("ip").args(["netns", "pids", name]).output()?;
@@ -266,7 +264,7 @@ fn remove(prefix: &str) -> Result<()> {
             if let Some(pid) = pid.parse().ok().filter(|p| *p != std::process::id().cast_signed())
                 && let Some(pid) = rustix::process::Pid::from_raw(pid)
             {
-                // It may have ended by itself just now.
+                // The process may have exited just now.
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
             }
         }
@@ -283,12 +281,12 @@ fn ip(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// A flag that is set when the test is asked to stop.
+/// A flag that SIGINT and SIGTERM set to stop the test.
 #[derive(Clone, Default)]
 pub struct Stop(Arc<AtomicBool>);
 
 impl Stop {
-    /// An error once the test has been asked to end.
+    /// Fails once the flag is set.
     pub fn check(&self) -> Result<()> {
         if self.0.load(Ordering::Relaxed) {
             bail!("interrupted");
@@ -296,7 +294,7 @@ impl Stop {
         Ok(())
     }
 
-    /// Sleeps, but fails early if the test is asked to stop.
+    /// Sleeps, but fails early if the flag is set.
     pub fn sleep(&self, time: std::time::Duration) -> Result<()> {
         let end = std::time::Instant::now() + time;
         loop {
@@ -310,10 +308,10 @@ impl Stop {
     }
 }
 
-/// Do `work` on a thread of its own; SIGINT and SIGTERM ask it to end, and it still cleans up.
+/// Runs `work` on its own thread. SIGINT and SIGTERM only set its stop flag, so that it cleans up.
 pub fn attended(work: impl FnOnce(Stop) -> Result<ExitCode> + Send + 'static) -> Result<ExitCode> {
     let stop = Stop::default();
-    let asked = stop.clone();
+    let stop_requested = stop.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async move {
         let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
@@ -326,7 +324,7 @@ pub fn attended(work: impl FnOnce(Stop) -> Result<ExitCode> + Send + 'static) ->
                 _ = terminate.recv() => {}
             }
             eprintln!("faults: interrupted, cleaning up");
-            asked.0.store(true, Ordering::Relaxed);
+            stop_requested.0.store(true, Ordering::Relaxed);
         }
     })
 }

@@ -7,7 +7,7 @@
 //! record belongs to the window in which it was sent, however late it arrives. Each repetition has
 //! its own steady window just before it, so that other load on the machine affects both.
 
-use crate::bench::{Bench, CLIENT_PATIENCE, Case, errors_since, milliseconds};
+use crate::bench::{Bench, CLIENT_TIMEOUT, Case, errors_since, milliseconds};
 use crate::cluster::Cluster;
 use crate::facts::Facts;
 use crate::figures::{Goal, Unit};
@@ -24,7 +24,7 @@ use std::collections::HashMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// The clients run that long before the first window.
+/// How long the clients run before the first window.
 const WARM: Duration = Duration::from_secs(5);
 /// The wait between the cluster becoming healthy and the next window.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -33,19 +33,19 @@ const ALLOWED: f64 = 1.2;
 /// The number of brokers, and of dedicated controllers where a case has them.
 const BROKERS: usize = 3;
 
-/// What to measure.
+/// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
 pub struct LatencyArguments {
-    /// How often each
+    /// Repetitions of each case
     #[arg(long, env = "TIMES", default_value_t = 20)]
     times: usize,
-    /// What is done
+    /// Controller changes to measure
     #[arg(long, env = "CASES", value_delimiter = ',', value_enum, default_value = "transfer,kill-controller")]
     cases: Vec<Change>,
-    /// Seconds of a window
+    /// Duration of a window, in seconds
     #[arg(long, env = "WINDOW", default_value_t = 3.0)]
     window: f64,
-    /// Records a second
+    /// Records per second
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
@@ -55,11 +55,11 @@ pub struct LatencyArguments {
 /// How the controller changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Change {
-    /// `rookery quorum transfer`, of three nodes that are brokers and controllers
+    /// `rookery quorum transfer` on three nodes that are both brokers and controllers
     Transfer,
-    /// The same, of three controllers beside three brokers
+    /// `rookery quorum transfer` on three dedicated controllers, with three brokers
     TransferApart,
-    /// kill -9 of the active one of three controllers beside three brokers
+    /// kill -9 of the active one of three dedicated controllers, with three brokers
     KillController,
 }
 
@@ -111,7 +111,7 @@ pub fn run(arguments: &LatencyArguments, stop: Stop) -> Result<ExitCode> {
     bench.end(&data)
 }
 
-/// One case: the clients run through all its repetitions.
+/// Measures one case. The same clients run through all its repetitions.
 fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &LatencyArguments) -> Result<()> {
     nodes.start_all(&bench.lab, &bench.stop)?;
     let brokers = nodes.brokers();
@@ -139,7 +139,10 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
         }
         bench.note(format!("{}: node {before} until {began}, then node {after}", change.name()))?;
         let took = milliseconds(done - began);
-        report::say(&format!("{} {n}: node {before} → {after}, asked and answered in {took:.1} ms", change.name()));
+        report::print_line(&format!(
+            "{} {n}: node {before} → {after}, asked and answered in {took:.1} ms",
+            change.name()
+        ));
         let length = u64::try_from(length.as_nanos())?;
         windows.push(Window { steady: (steady, steady + length), changed: (began, began + length) });
         if change == Change::KillController {
@@ -149,8 +152,8 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
     }
     nodes.await_healthy(&bench.stop)?;
     let (sent_by, read_by) = (producer.plan.name.clone(), consumer.plan.name.clone());
-    producer.wait(CLIENT_PATIENCE, &bench.stop)?;
-    consumer.wait(CLIENT_PATIENCE, &bench.stop)?;
+    producer.wait(CLIENT_TIMEOUT, &bench.stop)?;
+    consumer.wait(CLIENT_TIMEOUT, &bench.stop)?;
     let written = bench.lines_of(&sent_by)?;
     let read = bench.lines_of(&read_by)?;
     let history = History { by: [written.by, read.by].concat(), ..History::default() };
@@ -191,7 +194,7 @@ fn latencies(facts: &Facts<'_>, came: &HashMap<i64, Time>, (from, to): (Time, Ti
     (acks, fetches)
 }
 
-/// Milliseconds, to the microsecond: the file stays readable.
+/// Rounds milliseconds to three decimals, to keep the file readable.
 fn rounded(time: Time) -> f64 {
     (milliseconds(time) * 1000.0).round() / 1000.0
 }

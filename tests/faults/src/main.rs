@@ -96,31 +96,31 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Break things for a while, heal, read everything back, look for anomalies
+    /// Inject faults under load, heal them, read everything back and check for anomalies
     Run(run::RunArguments),
     /// Check the history of a stored run for anomalies
     Check {
         /// The directory of the run
         run: PathBuf,
     },
-    /// Break one thing over and over and show how long nothing is acknowledged
+    /// Repeat one fault and measure how long no write is acknowledged
     Gaps(gaps::GapsArguments),
-    /// Hand the controller over, kill one that is no broker, and show whether clients notice
+    /// Measure the clients' latency during a controller transfer or the kill of a controller
     Latency(latency::LatencyArguments),
-    /// Restart all nodes in turn, over and over, and show what clients see of it
+    /// Repeat a rolling restart and measure its effect on clients
     Rolling(rolling::RollingArguments),
     /// Keep cores, network or disk busy without faults, and check that this causes no fencing or
     /// election
     Calm(calm::CalmArguments),
-    /// Show the table of measurements that are kept, again
+    /// Show the table of stored measurements
     Table {
-        /// The directories of their runs; what is the same in several counts together
+        /// The directories of the runs; results of the same case are combined
         #[arg(required = true)]
         runs: Vec<PathBuf>,
     },
-    /// Show which faults there are
+    /// List the faults
     List,
-    /// Whether this machine can have fault tests: exit code 3, and why, if not
+    /// Check that this machine can run fault tests; if not, print why and exit with 3
     Here,
 }
 

@@ -31,15 +31,11 @@ const ATTEMPTS: usize = 5;
 /// The cluster as one node sees it: the part of `GET /admin/v1/cluster` that the test needs.
 #[derive(Debug, Clone, Deserialize)]
 pub struct View {
-    /// The quorum.
     pub quorum: QuorumView,
-    /// Registered brokers.
     pub brokers: Vec<BrokerView>,
-    /// Totals.
     pub partitions: PartitionView,
 }
 
-/// The metadata quorum.
 #[derive(Debug, Clone, Deserialize)]
 pub struct QuorumView {
     /// The active controller.
@@ -48,32 +44,26 @@ pub struct QuorumView {
     pub term: u64,
 }
 
-/// A controller.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ControllerView {
-    /// Its node.
     pub node_id: i32,
 }
 
-/// A broker.
 #[derive(Debug, Clone, Deserialize)]
 pub struct BrokerView {
-    /// Its node.
     pub node_id: i32,
-    /// Leads nothing, is in no ISR.
     pub fenced: bool,
-    /// Partitions it leads.
+    /// The number of partitions that it leads.
     pub leads: usize,
 }
 
 /// Partition counts.
 #[derive(Debug, Clone, Deserialize)]
 pub struct PartitionView {
-    /// All.
     pub total: usize,
-    /// ISR smaller than the replicas.
+    /// Partitions whose ISR lacks a replica.
     pub under_replicated: usize,
-    /// Without leader.
+    /// Partitions without a leader.
     pub offline: usize,
 }
 
@@ -92,23 +82,22 @@ pub struct EventPage {
 pub struct EventView {
     /// Its sequence number.
     pub number: u64,
-    /// When, by the wall clock of the controller.
+    /// The time on the controller's wall clock.
     pub time: String,
     /// Such as `broker_fenced`.
     pub kind: String,
     /// The description.
     pub what: String,
-    /// The cause.
     #[serde(default)]
     pub because: String,
 }
 
-/// What a node is (`process.roles`).
+/// A node's `process.roles`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// A broker with a vote in the metadata quorum.
     Both,
-    /// A broker alone.
+    /// A broker without a vote.
     Broker,
     /// A voter of the metadata quorum that is not a broker.
     Controller,
@@ -124,13 +113,13 @@ impl Role {
     }
 }
 
-/// All nodes.
+/// The nodes of a Rookery cluster.
 pub struct Nodes {
-    /// What they run.
+    /// The binary that the nodes run.
     pub binary: PathBuf,
     dir: PathBuf,
     settings: Vec<String>,
-    /// In the order of the ids.
+    /// The role of each node, in the order of their ids.
     roles: Vec<Role>,
     /// Extra environment variables: node id, name and value.
     pub environment: Vec<(i32, String, String)>,
@@ -138,7 +127,7 @@ pub struct Nodes {
     pub preload: Vec<PathBuf>,
     /// The second of `log.dirs`, for nodes that have one. Injected sync errors then hit only it.
     pub second_directories: Vec<(i32, PathBuf)>,
-    /// Data that lies elsewhere than in `dir`.
+    /// The data directories that are outside `dir`.
     places: Vec<(i32, PathBuf)>,
     processes: Processes,
 }
@@ -175,7 +164,7 @@ impl Nodes {
         })
     }
 
-    /// A cluster of the one node `id`, beside that of the nodes with lower ids.
+    /// A second cluster with the single node `id`. The first cluster has the lower ids.
     pub fn single(binary: &Path, dir: &Path, id: i32) -> Result<Nodes> {
         let processes = Processes::with_ids(dir, "node", id..=id);
         Ok(Nodes { processes, ..Nodes::new(binary, dir, &[Role::Both], &[])? })
@@ -187,12 +176,12 @@ impl Nodes {
     }
 
     /// Nodes with one of these roles.
-    fn with_roles(&self, wanted: &[Role]) -> Vec<i32> {
+    fn with_roles(&self, selected: &[Role]) -> Vec<i32> {
         let ids = self.ids().into_iter().zip(&self.roles);
-        ids.filter(|(_, role)| wanted.contains(role)).map(|(id, _)| id).collect()
+        ids.filter(|(_, role)| selected.contains(role)).map(|(id, _)| id).collect()
     }
 
-    /// The newest view that any node answers with.
+    /// The newest cluster view that any node returns.
     pub fn view(&self) -> Result<View> {
         let views = || self.ids().into_iter().filter_map(|id| view(id).ok());
         let newest = || views().max_by_key(|v| (v.quorum.controller.is_some(), v.quorum.term));
@@ -205,7 +194,7 @@ impl Nodes {
         placed.map_or_else(|| self.dir.join(format!("node-{id}")), |(_, place)| place.clone())
     }
 
-    /// Set a config of a topic, as an operator would.
+    /// Sets a topic config with the command line.
     pub fn configure(&self, topic: &str, config: &str) -> Result<()> {
         operate(&self.binary, &["config", "set", "topic", topic, config, "--yes", "--bootstrap", &self.bootstrap()])
     }
@@ -248,7 +237,7 @@ impl Nodes {
         self.with_roles(&[Role::Both, Role::Controller]).into_iter().map(entry).collect::<Vec<_>>().join(",")
     }
 
-    /// Make another voter the active controller, as an operator would: any node is asked.
+    /// Makes another voter the active controller, with a request to the node `via`.
     pub fn transfer_controller(&self, via: i32) -> Result<()> {
         let (status, body) = http::post(admin(via), "/admin/v1/quorum/transfer", "{}", TRANSFER_MAX)?;
         if status != 200 {
@@ -265,11 +254,11 @@ impl Nodes {
         };
         let read_page = |id: i32| {
             let (_, body) = http::get(admin(id), &path, VIEW_MAX)?;
-            serde_json::from_str::<EventPage>(&body).context("the answer of /admin/v1/events")
+            serde_json::from_str::<EventPage>(&body).context("the response of /admin/v1/events")
         };
         // Use the node whose event log is furthest ahead.
         let pages = self.ids().into_iter().filter_map(|id| read_page(id).ok());
-        pages.max_by_key(|page| page.next).context("no node tells events")
+        pages.max_by_key(|page| page.next).context("no node serves the event log")
     }
 }
 
@@ -283,7 +272,7 @@ impl Cluster for Nodes {
         out.map(|o| String::from_utf8_lossy(&o.stdout).trim().to_owned()).unwrap_or_default()
     }
 
-    fn patience(&self) -> Duration {
+    fn wait_timeout(&self) -> Duration {
         WAIT_TIMEOUT
     }
 
@@ -345,7 +334,7 @@ pub fn admin(id: i32) -> SocketAddr {
     (Port::Node(id).address(), HTTP_PORT).into()
 }
 
-/// The same, as the value of `--http`.
+/// The URL of a node's HTTP API, for `--http`.
 pub fn admin_url(id: i32) -> String {
     let scheme = if security::credentials().is_some() { "https" } else { "http" };
     format!("{scheme}://{}", admin(id))
@@ -392,7 +381,7 @@ pub fn output_of(binary: &Path, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// `add` or `remove` a voter through the node `via`.
+/// Adds or removes a voter through the node `via`. `verb` is `add` or `remove`.
 pub fn change_voters(binary: &Path, verb: &str, id: i32, via: i32) -> Result<()> {
     operate(binary, &["quorum", verb, &id.to_string(), "--http", &admin_url(via)])
 }
@@ -408,24 +397,24 @@ pub fn voters(via: i32) -> Result<Vec<i32>> {
     Ok(quorum.voters.iter().map(|voter| voter.node_id).collect())
 }
 
-/// Whether the node answers at all.
+/// Whether the node responds over HTTP.
 pub fn live(id: i32) -> bool {
     http::get(admin(id), "/health/live", HEALTH_MAX).is_ok()
 }
 
 /// The node's reason for not being ready. `None` if it is ready, or does not respond even after
 /// retries. Also works while the node is cut off.
-pub fn complaint(lab: &Lab, id: i32) -> Result<Option<String>> {
+pub fn not_ready_reason(lab: &Lab, id: i32) -> Result<Option<String>> {
     let probe = || (0..ATTEMPTS).find_map(|_| readiness(Port::Node(id)).ok());
     Ok(lab.visit(Port::Node(id), probe)?.and_then(|(status, body)| (status != 200).then_some(body)))
 }
 
-/// The state letter in what `/proc` says of a process or thread.
+/// The state letter in the `/proc` status line of a process or thread.
 pub fn state(stat: &str) -> Option<char> {
     stat.rsplit(") ").next().and_then(|rest| rest.chars().next())
 }
 
 fn view(id: i32) -> Result<View> {
     let (_, body) = http::get(admin(id), "/admin/v1/cluster", VIEW_MAX)?;
-    serde_json::from_str(&body).context("the answer of /admin/v1/cluster")
+    serde_json::from_str(&body).context("the response of /admin/v1/cluster")
 }

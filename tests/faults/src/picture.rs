@@ -12,7 +12,7 @@ const RIGHT: f64 = 20.0;
 const PANEL: f64 = 220.0;
 const TOP: f64 = 150.0;
 const SPACE: f64 = 50.0;
-/// One column of the picture.
+/// The time span of one column of the chart.
 const STEP: Time = 250_000_000;
 
 /// Returns the chart as SVG text.

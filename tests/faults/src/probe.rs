@@ -5,7 +5,7 @@
 use crate::cluster::address;
 use crate::history::{Clock, Time, Value};
 use crate::lab::Stop;
-use crate::wire::{Answer, Wire};
+use crate::wire::{ProduceResult, Wire};
 use anyhow::{Result, bail};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,10 +20,10 @@ const WRITE_MAX: Duration = Duration::from_secs(2);
 /// The pause between a writer's records. It measures timing, not throughput.
 const BETWEEN: Duration = Duration::from_millis(2);
 
-/// The time of the first acknowledgement, or `None` if none came within `patience`. Each attempt
+/// The time of the first acknowledgement, or `None` if none came within `timeout`. Each attempt
 /// sends a distinct value, counting up from `values`.
-pub fn first_ack(nodes: &[i32], topic: &str, p: i32, values: Value, patience: Duration) -> Option<Time> {
-    let end = Instant::now() + patience;
+pub fn first_ack(nodes: &[i32], topic: &str, p: i32, values: Value, timeout: Duration) -> Option<Time> {
+    let end = Instant::now() + timeout;
     let (first, values) = (Arc::new(AtomicU64::new(Time::MAX)), Arc::new(AtomicI64::new(values)));
     let threads: Vec<_> = nodes
         .iter()
@@ -35,7 +35,7 @@ pub fn first_ack(nodes: &[i32], topic: &str, p: i32, values: Value, patience: Du
                     let value = values.fetch_add(1, Ordering::Relaxed);
                     let tried =
                         Wire::open(address(id), deadline).and_then(|mut w| w.produce(&topic, p, value, deadline));
-                    if let Ok(Answer::Written(_)) = tried {
+                    if let Ok(ProduceResult::Written(_)) = tried {
                         first.fetch_min(Clock::now(), Ordering::Relaxed);
                     } else {
                         std::thread::sleep(PAUSE);
@@ -45,16 +45,16 @@ pub fn first_ack(nodes: &[i32], topic: &str, p: i32, values: Value, patience: Du
         })
         .collect();
     for thread in threads {
-        // A panic in there would show as no acknowledgement.
+        // A probe that has panicked only contributes no acknowledgement.
         let _ = thread.join();
     }
     Some(first.load(Ordering::Relaxed)).filter(|t| *t != Time::MAX)
 }
 
-/// Acknowledgements: when, by which node.
+/// The time and the node of each acknowledgement.
 type Acks = Arc<Mutex<Vec<(Time, i32)>>>;
 
-/// Write one record after the other to a partition, each at its own node, until they are stopped.
+/// One writer per node. Each writes one record at a time to a partition until it is stopped.
 pub struct Writers {
     stop: Arc<AtomicBool>,
     acks: Acks,
@@ -73,12 +73,12 @@ impl Writers {
         Writers { threads: nodes.iter().map(start).collect(), stop, acks }
     }
 
-    /// Wait until this node has acknowledged something.
-    pub fn await_ack(&self, node: i32, patience: Duration, stop: &Stop) -> Result<()> {
-        let end = Instant::now() + patience;
+    /// Waits until this node has acknowledged a record.
+    pub fn await_ack(&self, node: i32, timeout: Duration, stop: &Stop) -> Result<()> {
+        let end = Instant::now() + timeout;
         while !self.so_far().iter().any(|(_, by)| *by == node) {
             if Instant::now() > end {
-                bail!("node {node} acknowledged nothing within {} s", patience.as_secs());
+                bail!("node {node} acknowledged nothing within {} s", timeout.as_secs());
             }
             stop.sleep(PAUSE)?;
         }
@@ -89,7 +89,7 @@ impl Writers {
     pub fn stop(mut self) -> Vec<(Time, i32)> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // A panic in there would show as no acknowledgement.
+            // A writer that has panicked only contributes no further acknowledgements.
             let _ = thread.join();
         }
         self.so_far()
@@ -107,12 +107,12 @@ fn write_on(id: i32, topic: &str, p: i32, stop: &AtomicBool, values: &AtomicI64,
         let value = values.fetch_add(1, Ordering::Relaxed);
         let wire = open.take().map_or_else(|| Wire::open(address(id), deadline), Ok);
         let tried = wire.and_then(|mut wire| Ok((wire.produce(topic, p, value, deadline)?, wire)));
-        if let Ok((Answer::Written(_), _)) = tried
+        if let Ok((ProduceResult::Written(_), _)) = tried
             && let Ok(mut acks) = acks.lock()
         {
             acks.push((Clock::now(), id));
         }
-        // After an error the connection is of no use.
+        // After an error the connection is unusable.
         open = tried.ok().map(|(_, wire)| wire);
         std::thread::sleep(BETWEEN);
     }

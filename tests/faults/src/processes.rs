@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// A node that has not exited within this time is stuck.
 const STOP_MAX: Duration = Duration::from_secs(40);
 
-/// One node.
+/// The process and the log of one node.
 struct Process {
     id: i32,
     child: Option<Child>,
@@ -32,12 +32,11 @@ impl Processes {
         Processes::with_ids(dir, name, 1..=count)
     }
 
-    /// The same for any ids.
+    /// Like [`Self::new`], for any node ids.
     pub fn with_ids(dir: &Path, name: &str, ids: RangeInclusive<i32>) -> Processes {
         Processes(ids.map(|id| Process { id, child: None, log: dir.join(format!("{name}-{id}.log")) }).collect())
     }
 
-    /// Their ids.
     pub fn ids(&self) -> Vec<i32> {
         self.0.iter().map(|n| n.id).collect()
     }
@@ -46,7 +45,7 @@ impl Processes {
         self.0.iter_mut().find(|n| n.id == id).expect("ids come from this list")
     }
 
-    /// Start a node by this command.
+    /// Starts a node with this command.
     pub fn spawn(&mut self, id: i32, mut command: Command) -> Result<()> {
         let node = self.node(id);
         if node.child.is_some() {
@@ -58,19 +57,19 @@ impl Processes {
         Ok(())
     }
 
-    /// Send a signal.
+    /// Sends a signal to a node's process.
     pub fn signal(&mut self, id: i32, signal: Signal) -> Result<()> {
         let pid = self.pid(id)?;
         kill_process(pid, signal).with_context(|| format!("signalling node {id}"))
     }
 
-    /// The process.
+    /// The process id of a node.
     pub fn pid(&mut self, id: i32) -> Result<Pid> {
         let child = self.node(id).child.as_ref().with_context(|| format!("node {id} does not run"))?;
         Pid::from_raw(child.id().cast_signed()).context("no pid")
     }
 
-    /// Wait for the process to end.
+    /// Waits for a node's process to exit.
     pub fn wait(&mut self, id: i32) -> Result<ExitStatus> {
         let end = Instant::now() + STOP_MAX;
         loop {
@@ -84,7 +83,7 @@ impl Processes {
         }
     }
 
-    /// How the process ended, if it did.
+    /// The exit status of a node's process, if it has exited.
     pub fn ended(&mut self, id: i32) -> Result<Option<ExitStatus>> {
         let node = self.node(id);
         let Some(child) = &mut node.child else { bail!("node {id} does not run") };
@@ -95,7 +94,7 @@ impl Processes {
         Ok(status)
     }
 
-    /// Whether there is a process.
+    /// Whether a node has a process.
     pub fn runs(&mut self, id: i32) -> bool {
         self.node(id).child.is_some()
     }

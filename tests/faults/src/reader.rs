@@ -3,7 +3,7 @@
 
 use crate::cluster::address;
 use crate::history::{Batch, Offset, Value};
-use crate::wire::{Answer, Wire, explain};
+use crate::wire::{ProduceResult, Wire, explain};
 use anyhow::{Context, Result, bail};
 use rookery_protocol::SmolStr;
 use rookery_protocol::batch::{Record, RecordBatch, RecordBatches};
@@ -29,27 +29,27 @@ pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
 /// The limit on a batch's decompressed records.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-const ONE_ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A partition, from its start to its end.
+/// The result of reading a whole partition.
 pub struct Whole {
     /// The leader that served the read.
     pub leader: i32,
     /// Its leader epoch.
     pub epoch: i32,
-    /// Every record.
+    /// The offset and value of every record.
     pub rows: Vec<(Offset, Value)>,
     /// The batches that contained the records.
     pub batches: Vec<Batch>,
 }
 
-/// Ask one node after the other until one answers.
+/// Tries `query` on one node after the other until it succeeds.
 pub fn any<T>(nodes: &[i32], query: impl Fn(&mut Wire, Instant) -> Result<T>) -> Result<T> {
     let mut last = None;
     for node in nodes {
-        let deadline = Instant::now() + ONE_ANSWER;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         match Wire::open(address(*node), deadline).and_then(|mut wire| query(&mut wire, deadline)) {
-            Ok(answer) => return Ok(answer),
+            Ok(reply) => return Ok(reply),
             Err(error) => last = Some(error.context(format!("node {node}"))),
         }
     }
@@ -83,7 +83,7 @@ pub enum Isolation {
 
 /// A connection to the leader of one partition.
 pub struct Leader {
-    /// Its node.
+    /// The leader's node id.
     pub id: i32,
     epoch: i32,
     topic: SmolStr,
@@ -100,7 +100,7 @@ impl Leader {
         if found.leader_id < 0 {
             bail!("partition {p} has no leader");
         }
-        let wire = Wire::open(address(found.leader_id), Instant::now() + ONE_ANSWER)?;
+        let wire = Wire::open(address(found.leader_id), Instant::now() + RESPONSE_TIMEOUT)?;
         Ok(Leader { id: found.leader_id, epoch: found.leader_epoch, topic: SmolStr::new(topic), p, wire })
     }
 
@@ -116,7 +116,7 @@ impl Leader {
             }],
             ..Default::default()
         };
-        let response = self.wire.request(&request, LIST_OFFSETS, Instant::now() + ONE_ANSWER)?;
+        let response = self.wire.request(&request, LIST_OFFSETS, Instant::now() + RESPONSE_TIMEOUT)?;
         let part = response.topics.first().and_then(|t| t.partitions.first());
         let part = part.with_context(|| format!("the response lacks partition {p}"))?;
         if part.error_code != 0 {
@@ -126,8 +126,11 @@ impl Leader {
     }
 
     /// Writes one batch with acks=all.
-    pub fn produce(&mut self, batch: RecordBatch) -> Result<Answer> {
-        Ok(self.wire.produce_batches(&self.topic, None, vec![(self.p, batch)], Instant::now() + ONE_ANSWER)?.remove(0))
+    pub fn produce(&mut self, batch: RecordBatch) -> Result<ProduceResult> {
+        Ok(self
+            .wire
+            .produce_batches(&self.topic, None, vec![(self.p, batch)], Instant::now() + RESPONSE_TIMEOUT)?
+            .remove(0))
     }
 
     /// Sends one Fetch request.
@@ -160,12 +163,12 @@ impl Leader {
             }],
             ..Default::default()
         };
-        let response = self.wire.request(&request, FETCH, Instant::now() + ONE_ANSWER)?;
+        let response = self.wire.request(&request, FETCH, Instant::now() + RESPONSE_TIMEOUT)?;
         let part = response.responses.into_iter().flat_map(|t| t.partitions).next();
         part.with_context(|| format!("the response lacks partition {p}"))
     }
 
-    /// From the log start to the high watermark.
+    /// The offsets from the log start to the high watermark.
     pub fn offsets(&mut self) -> Result<Range<Offset>> {
         Ok(self.list_offset(EARLIEST, Isolation::Uncommitted)?..self.list_offset(LATEST, Isolation::Uncommitted)?)
     }
@@ -179,7 +182,7 @@ impl Leader {
             let before = next;
             let part = self.fetch(next, Isolation::Uncommitted)?;
             for batch in RecordBatches::new(part.records.unwrap_or_default().into_bytes()) {
-                // The last one may be cut; it comes whole with the next fetch.
+                // The last batch may be truncated. The next fetch returns all of it.
                 let Ok(batch) = batch else { break };
                 batch.check().with_context(|| format!("partition {p} at {}", batch.base_offset()))?;
                 let h = batch.header();
@@ -210,7 +213,7 @@ impl Leader {
     }
 }
 
-/// Read one partition.
+/// Reads one partition.
 pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
     visit(nodes, topic, p, |_| ())
 }
@@ -222,7 +225,7 @@ pub fn visit(nodes: &[i32], topic: &str, p: i32, visitor: impl FnMut(&Record)) -
     leader.read(offsets, visitor)
 }
 
-/// The number at the start of a record; -1 for what no client of this test has written.
+/// The number at the start of a record's value, or -1 if no client of this test wrote it.
 pub fn value(bytes: &[u8]) -> Value {
     let digits = bytes.iter().take_while(|b| b.is_ascii_digit()).count();
     std::str::from_utf8(&bytes[..digits]).ok().and_then(|d| d.parse().ok()).unwrap_or(-1)
@@ -252,7 +255,7 @@ fn find_key(wire: &mut Wire, key_type: i8, key: &str, deadline: Instant) -> Resu
     Ok(found.node_id)
 }
 
-/// What a group has committed, for each partition from 0.
+/// A group's committed offset for each partition, in partition order.
 pub fn committed(nodes: &[i32], group: &str, topic: &str, partitions: i32) -> Result<Vec<Offset>> {
     any(&[coordinator(nodes, group)?], |wire, deadline| fetch_offsets(wire, group, topic, partitions, false, deadline))
 }
@@ -266,19 +269,19 @@ pub fn fetch_offsets(
     require_stable: bool,
     deadline: Instant,
 ) -> Result<Vec<Offset>> {
-    let wanted = OffsetFetchRequestTopic { name: SmolStr::new(topic), partition_indexes: (0..partitions).collect() };
+    let requested = OffsetFetchRequestTopic { name: SmolStr::new(topic), partition_indexes: (0..partitions).collect() };
     let request = OffsetFetchRequest {
         group_id: SmolStr::new(group),
-        topics: Some(vec![wanted]),
+        topics: Some(vec![requested]),
         require_stable,
         ..Default::default()
     };
-    let answer = wire.request(&request, OFFSET_FETCH, deadline)?;
-    if answer.error_code != 0 {
-        bail!("the offsets of group {group}: {}", explain(answer.error_code));
+    let reply = wire.request(&request, OFFSET_FETCH, deadline)?;
+    if reply.error_code != 0 {
+        bail!("the offsets of group {group}: {}", explain(reply.error_code));
     }
     let mut offsets = vec![-1; usize::try_from(partitions)?];
-    for part in answer.topics.iter().flat_map(|t| &t.partitions) {
+    for part in reply.topics.iter().flat_map(|t| &t.partitions) {
         if part.error_code != 0 {
             bail!("the offsets of group {group}: {}", explain(part.error_code));
         }

@@ -21,16 +21,16 @@ const SHOWN: usize = 5;
 /// How a run ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// No anomaly, and every fault was seen.
+    /// No anomaly, and the effect of every fault was confirmed.
     Passed,
-    /// An anomaly.
+    /// At least one anomaly.
     Failed,
     /// No anomaly, but the run proves nothing, for these reasons.
     Invalid(Vec<String>),
 }
 
 /// Prints a line immediately. The test continues if stdout is closed.
-pub fn say(line: &str) {
+pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
@@ -50,7 +50,7 @@ pub fn again(run: &Path) -> Result<ExitCode> {
     details(&anomalies);
     let at = run.join("run.svg");
     std::fs::write(&at, picture::draw(&history.header, &facts))?;
-    say(&format!("picture: {}", at.display()));
+    print_line(&format!("picture: {}", at.display()));
     let seed = history.header.seed;
     let (line, code) = match &verdict {
         Verdict::Passed => (
@@ -66,20 +66,20 @@ pub fn again(run: &Path) -> Result<ExitCode> {
         }
         Verdict::Invalid(why) => (format!("INVALID: {} (seed {seed}, {})", why.join("; "), run.display()), 3),
     };
-    say(&line);
+    print_line(&line);
     Ok(ExitCode::from(code))
 }
 
 /// Prints all faults, including those that are not implemented.
 pub fn list() {
     for kind in catalogue() {
-        say(&format!("{:<20} {:<10} {}", kind.name, kind.group, kind.about));
+        print_line(&format!("{:<20} {:<10} {}", kind.name, kind.group, kind.about));
     }
-    say(&format!("{:<20} {:<10} two of different groups at once", "mix", ""));
-    say(&format!("{:<20} {:<10} one of each at once: names, groups or all", "A+B", ""));
-    say(&format!("{NONE:<20} {:<10} no fault: a control run", ""));
+    print_line(&format!("{:<20} {:<10} two of different groups at once", "mix", ""));
+    print_line(&format!("{:<20} {:<10} one of each at once: names, groups or all", "A+B", ""));
+    print_line(&format!("{NONE:<20} {:<10} no fault: a control run", ""));
     for (name, why) in LATER {
-        say(&format!("{name:<20} {:<10} {why}", "not yet"));
+        print_line(&format!("{name:<20} {:<10} {why}", "not yet"));
     }
 }
 
@@ -160,7 +160,7 @@ pub fn longest_gaps(facts: &Facts<'_>, from: Time, to: Time) -> BTreeMap<i32, Ti
 
 /// The time by which every partition had acknowledged a record sent after healing, meaning that the
 /// clients have recovered.
-fn clients_well(facts: &Facts<'_>, healed: Time) -> Option<Time> {
+fn clients_recovered(facts: &Facts<'_>, healed: Time) -> Option<Time> {
     let mut first: BTreeMap<i32, Time> = BTreeMap::new();
     for ack in facts.acks.iter().filter(|a| a.sent >= healed) {
         first.entry(ack.p).or_insert(ack.t);
@@ -195,7 +195,7 @@ fn table(facts: &Facts<'_>, anomalies: &[Anomaly]) {
         row.gap = row.gap.max(longest_gap(facts, from, end));
         match (fault.heal, fault.normal) {
             (Some(heal), Some(normal)) => {
-                let clients = clients_well(facts, heal).unwrap_or(normal);
+                let clients = clients_recovered(facts, heal).unwrap_or(normal);
                 row.normal = row.normal.max(Some(normal.max(clients) - heal));
             }
             _ => row.never_normal = true,
@@ -206,7 +206,7 @@ fn table(facts: &Facts<'_>, anomalies: &[Anomaly]) {
         }
     }
     let title = ["fault", "times", "operations", "unknown", "anomalies", "no ack for", "heal → normal"];
-    say(&format!(
+    print_line(&format!(
         "\n{:<36} {:>5} {:>10} {:>7} {:>9} {:>11} {:>13}  {}",
         title[0], title[1], title[2], title[3], title[4], title[5], title[6], "seen by (last)"
     ));
@@ -214,7 +214,7 @@ fn table(facts: &Facts<'_>, anomalies: &[Anomaly]) {
         let time = |t: Option<Time>| t.map_or("-".to_owned(), |t| format!("{:.2} s", seconds(t)));
         let normal = if row.never_normal { "never".to_owned() } else { time(row.normal) };
         let effect = if row.unseen > 0 { format!("NOT SEEN {} times", row.unseen) } else { row.effect };
-        say(&format!(
+        print_line(&format!(
             "{name:<36} {:>5} {:>10} {:>7} {:>9} {:>11} {normal:>13}  {effect}",
             row.times,
             row.operations,
@@ -224,7 +224,7 @@ fn table(facts: &Facts<'_>, anomalies: &[Anomaly]) {
         ));
     }
     for (name, why) in &facts.not_here {
-        say(&format!("{name:<36}     not injected: {why}"));
+        print_line(&format!("{name:<36}     not injected: {why}"));
     }
 }
 
@@ -236,10 +236,10 @@ fn troubles(facts: &Facts<'_>) {
         *counts.entry((by, kind)).or_default() += 1;
     }
     if !counts.is_empty() {
-        say("\nerrors that clients went on after:");
+        print_line("\nerrors that clients went on after:");
     }
     for ((by, kind), count) in counts {
-        say(&format!("  {by}: {count} × {kind}"));
+        print_line(&format!("  {by}: {count} × {kind}"));
     }
 }
 
@@ -248,11 +248,11 @@ fn workloads(facts: &Facts<'_>) {
     if counts.is_empty() {
         return;
     }
-    say("\ntransactions and compaction:");
+    print_line("\ntransactions and compaction:");
     for (what, count) in counts {
-        say(&format!("{count:>8} {what}"));
+        print_line(&format!("{count:>8} {what}"));
     }
-    say(&format!("{:>8} TV1 transactions whose EndTxn was sent more than once", facts.ledger.resent.len()));
+    print_line(&format!("{:>8} TV1 transactions whose EndTxn was sent more than once", facts.ledger.resent.len()));
 }
 
 fn queues(facts: &Facts<'_>) {
@@ -260,32 +260,35 @@ fn queues(facts: &Facts<'_>) {
     if counts.is_empty() {
         return;
     }
-    say("\nqueues:");
+    print_line("\nqueues:");
     for (what, count) in counts {
-        say(&format!("{count:>8} {what}"));
+        print_line(&format!("{count:>8} {what}"));
     }
     let acks = facts.queue.deliveries.iter().filter_map(|(_, delivery)| delivery.ack);
-    say(&format!("{:>8} acknowledgements with an unknown outcome", acks.filter(|ack| ack.confirmed.is_none()).count()));
+    print_line(&format!(
+        "{:>8} acknowledgements with an unknown outcome",
+        acks.filter(|ack| ack.confirmed.is_none()).count()
+    ));
 }
 
 fn section(title: &str, counts: &[(String, usize)]) {
     if !counts.is_empty() {
-        say(&format!("\n{title}:"));
+        print_line(&format!("\n{title}:"));
     }
     for (what, count) in counts {
-        say(&format!("{count:>8} {what}"));
+        print_line(&format!("{count:>8} {what}"));
     }
 }
 
 fn details(anomalies: &[Anomaly]) {
-    say("");
+    print_line("");
     for of in anomalies.chunk_by(|a, b| a.name == b.name) {
         let name = of[0].name;
         for anomaly in of.iter().take(SHOWN) {
-            say(&format!("{name} at {}: {}", anomaly.t, anomaly.what));
+            print_line(&format!("{name} at {}: {}", anomaly.t, anomaly.what));
         }
         if of.len() > SHOWN {
-            say(&format!("{name}: {} more", of.len() - SHOWN));
+            print_line(&format!("{name}: {} more", of.len() - SHOWN));
         }
     }
 }
@@ -295,7 +298,7 @@ mod tests {
     use super::*;
     use crate::history::{FaultPhase, Line, Op};
 
-    /// A run with one fault: acks at these times, the fault from 100 to 200, well again at 300.
+    /// A run with acks at these times, and one fault from 100 to 200. It is healthy again at 300.
     fn run(acks: &[Time], effect: bool) -> History {
         let mut lines = Vec::new();
         for (v, t) in (0..).zip(acks) {

@@ -9,7 +9,7 @@
 //! when they consider the handover done, not when clients could use the new leader. The resolution
 //! is one write: a few milliseconds.
 
-use crate::bench::{Bench, CLIENT_PATIENCE, Case, errors_since, milliseconds};
+use crate::bench::{Bench, CLIENT_TIMEOUT, Case, errors_since, milliseconds};
 use crate::cluster::Cluster;
 use crate::facts::Facts;
 use crate::figures::{Goal, Unit};
@@ -26,21 +26,21 @@ use rustix::process::Signal;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// The clients run that long before the first node leaves.
+/// How long the clients run before the first restart.
 const WARM: Duration = Duration::from_secs(4);
 /// The wait between the cluster becoming healthy and the next node's restart.
 const BETWEEN: Duration = Duration::from_secs(2);
 
-/// What to measure.
+/// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RollingArguments {
-    /// How often all three nodes
+    /// Number of rolling restarts
     #[arg(long, env = "TIMES", default_value_t = 20)]
     times: usize,
-    /// Which clients
+    /// Client libraries
     #[arg(long, env = "CLIENTS", value_delimiter = ',', value_enum, default_value = "librdkafka")]
     clients: Vec<Library>,
-    /// Records a second, of all producers together
+    /// Records per second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
@@ -52,7 +52,7 @@ struct Restart {
     node: i32,
     began: Time,
     well: Time,
-    /// Nothing if the old leader or its successor was not seen to acknowledge.
+    /// `None` unless both the old leader and its successor were seen to acknowledge a write.
     hand_over: Option<Time>,
     /// When the process had exited.
     left: Time,
@@ -92,26 +92,26 @@ fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: u
         restarts.push(restart(bench, nodes, node, &probed)?);
         bench.stop.sleep(BETWEEN)?;
     }
-    let gone: Vec<String> = clients.iter_mut().filter_map(Client::deserted).collect();
+    let gone: Vec<String> = clients.iter_mut().filter_map(Client::unexpected_exit).collect();
     if !gone.is_empty() {
         bail!("{}", gone.join("; "));
     }
-    // Producers first: readers end when they have everything.
+    // Stop the producers first, so that the consumers can receive every record before they exit.
     let (producers, readers): (Vec<_>, Vec<_>) = clients.into_iter().partition(|c| c.plan.role == Role::Producer);
     let mut history = History::default();
     for client in producers.into_iter().chain(readers) {
         let name = client.plan.name.clone();
-        client.wait(CLIENT_PATIENCE, &bench.stop)?;
+        client.wait(CLIENT_TIMEOUT, &bench.stop)?;
         history.by.extend(bench.lines_of(&name)?.by);
     }
     judge(bench, nodes, &target, arguments, n, &restarts, history)
 }
 
-/// One node leaves and comes back.
+/// Stops one node and starts it again.
 fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Result<Restart> {
     let values = (700 + i64::from(node)) * crate::history::WRITER_STEP;
     let writers = Writers::start(&nodes.brokers(), &probed.topic, node - 1, values);
-    writers.await_ack(node, nodes.patience(), &bench.stop)?;
+    writers.await_ack(node, nodes.wait_timeout(), &bench.stop)?;
     bench.stop.sleep(Duration::from_millis(500))?;
     nodes.mark(node, "SIGTERM");
     let began = Clock::now();
@@ -148,13 +148,13 @@ fn judge(
     let brokers = nodes.brokers();
     let of = Case { case: "rolling restart", broker: "rookery", n };
     let hand_overs: Vec<f64> = restarts.iter().filter_map(|r| r.hand_over).map(milliseconds).collect();
-    let said: Vec<String> = hand_overs.iter().map(|ms| format!("{ms:.1}")).collect();
+    let hand_over_texts: Vec<String> = hand_overs.iter().map(|ms| format!("{ms:.1}")).collect();
     let unseen = restarts.len() - hand_overs.len();
     bench.keep(&of, "hand-over in the broker", Unit::Milliseconds, Goal::of(50.0, None), hand_overs)?;
     bench.keep(&of, "hand-overs not seen", Unit::Count, Goal::none(), vec![unseen as f64])?;
     let left = restarts.iter().map(|r| seconds(r.left - r.began)).collect();
     bench.keep(&of, "SIGTERM → gone", Unit::Seconds, None, left)?;
-    let mut gaps_said = Vec::new();
+    let mut gap_texts = Vec::new();
     for library in &arguments.clients {
         let theirs = |name: &str| name.contains(&format!("-{}-", library.name()));
         let by: Vec<_> = history.by.iter().filter(|(name, _)| theirs(name)).cloned().collect();
@@ -166,12 +166,12 @@ fn judge(
             let gap = gap.with_context(|| format!("no acknowledgement around the restart of node {}", r.node))?;
             gaps.push(milliseconds(gap));
         }
-        gaps_said.push(gaps.iter().map(|ms| format!("{ms:.0}")).collect::<Vec<_>>().join(" "));
+        gap_texts.push(gaps.iter().map(|ms| format!("{ms:.0}")).collect::<Vec<_>>().join(" "));
         let name = library.name();
         bench.keep(&of, &format!("longest gap, {name}"), Unit::Milliseconds, Goal::of(None, 400.0), gaps)?;
         // Errors during a client's startup are unrelated to the restarts.
         let errors = errors_since(&mine, restarts.first().map_or(0, |r| r.began));
-        errors.iter().take(10).for_each(|error| report::say(&format!("{name}: {error}")));
+        errors.iter().take(10).for_each(|error| report::print_line(&format!("{name}: {error}")));
         bench.keep(&of, &format!("errors, {name}"), Unit::Count, Goal::none(), vec![errors.len() as f64])?;
         let notices = mine.lines().filter(|(_, l)| matches!(l.op, Op::Notice { .. })).count();
         bench.keep(&of, &format!("notices, {name}"), Unit::Count, None, vec![notices as f64])?;
@@ -184,11 +184,11 @@ fn judge(
     }
     let anomalies = checkers::all(&Facts::of(&history));
     for anomaly in anomalies.iter().take(10) {
-        report::say(&format!("{}: {}", anomaly.name, anomaly.what));
+        report::print_line(&format!("{}: {}", anomaly.name, anomaly.what));
     }
     bench.keep(&of, "anomalies", Unit::Count, Goal::none(), vec![anomalies.len() as f64])?;
-    let (said, gaps) = (said.join(" "), gaps_said.join("; "));
-    report::say(&format!("rolling restart {n}: hand-overs {said} ms; longest gaps {gaps} ms"));
+    let (hand_over_texts, gaps) = (hand_over_texts.join(" "), gap_texts.join("; "));
+    report::print_line(&format!("rolling restart {n}: hand-overs {hand_over_texts} ms; longest gaps {gaps} ms"));
     Ok(())
 }
 

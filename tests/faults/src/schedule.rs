@@ -16,50 +16,50 @@ const ALL: &str = "all";
 pub const NONE: &str = "none";
 
 /// Long-lived clients lose their connections and their metadata together only when all nodes are
-/// down. A run may end long before its deck does, so this fault is among the first of each deck.
+/// down. A run may end long before its round does, so this fault comes early in each round.
 const OUTAGE: &str = "kill-all";
 const OUTAGE_WITHIN: usize = 6;
 
-/// One turn: faults that come together.
+/// One turn of the schedule: the faults that are active together.
 pub struct Turn<'a> {
-    /// One, or two of a mixture.
+    /// One fault, or the two of a mixture.
     pub faults: Vec<&'a Kind>,
-    /// How long after the first the second comes.
+    /// The delay between the first and the second fault.
     pub stagger: Duration,
-    /// How long it lasts.
+    /// How long the faults last.
     pub hold: Duration,
     /// The pause without faults afterwards.
     pub rest: Duration,
 }
 
-/// A card of the deck: what a turn may be.
+/// One entry of a round: the alternative sets of faults, of which its turn picks one at random.
 type Card<'a> = Vec<Vec<&'a Kind>>;
 
-/// Deals turns: every card once in random order, then all of them again.
+/// Yields turns in rounds. Each round shuffles the cards into a deck, and uses every card once.
 pub struct Schedule<'a> {
     cards: Vec<Card<'a>>,
     deck: Vec<usize>,
 }
 
 impl<'a> Schedule<'a> {
-    /// Each entry of `wanted` is a fault name, a fault group or `all`, whose faults run one at a
+    /// Each entry of `selection` is a fault name, a fault group or `all`, whose faults run one at a
     /// time; two such words joined by `+`, whose faults run in pairs; or `mix`.
-    pub fn new(all: &'a [Kind], wanted: &[String]) -> Result<Schedule<'a>> {
-        Self::build(all, wanted, &[ALL, MIX])
+    pub fn new(all: &'a [Kind], selection: &[String]) -> Result<Schedule<'a>> {
+        Self::build(all, selection, &[ALL, MIX])
     }
 
-    /// The same, but `all` includes no mixtures: for a run of one round.
-    pub fn shortest(all: &'a [Kind], wanted: &[String]) -> Result<Schedule<'a>> {
-        Self::build(all, wanted, &[MIX])
+    /// Like [`Self::new`], but `all` includes no mixtures. For a run of one round.
+    pub fn shortest(all: &'a [Kind], selection: &[String]) -> Result<Schedule<'a>> {
+        Self::build(all, selection, &[MIX])
     }
 
-    /// `mixing`: the words that add mixtures.
-    fn build(all: &'a [Kind], wanted: &[String], mixing: &[&str]) -> Result<Schedule<'a>> {
+    /// `mixing` has the words of `selection` that add mixtures.
+    fn build(all: &'a [Kind], selection: &[String], mixing: &[&str]) -> Result<Schedule<'a>> {
         let mut cards: Vec<Card<'a>> = Vec::new();
-        if wanted == [NONE] {
+        if selection == [NONE] {
             return Ok(Schedule { cards, deck: Vec::new() });
         }
-        for word in wanted.iter().filter(|word| *word != MIX) {
+        for word in selection.iter().filter(|word| *word != MIX) {
             match word.split_once('+') {
                 Some((first, second)) => cards.push(pairs(&named(all, first)?, &named(all, second)?)),
                 None => cards.extend(named(all, word)?.into_iter().map(|kind| vec![vec![kind]])),
@@ -68,7 +68,7 @@ impl<'a> Schedule<'a> {
                 bail!("{word} cannot be at once: they are of one group, or may lose data together");
             }
         }
-        if wanted.iter().any(|word| mixing.contains(&word.as_str())) {
+        if selection.iter().any(|word| mixing.contains(&word.as_str())) {
             let fit: Vec<&Kind> = all.iter().filter(|k| k.mixes()).collect();
             cards.extend(std::iter::repeat_n(pairs(&fit, &fit), (cards.len() / 3).max(1)));
         }
@@ -87,12 +87,12 @@ impl<'a> Schedule<'a> {
         Ok(Schedule { cards, deck: Vec::new() })
     }
 
-    /// Whether it can ever deal this fault.
+    /// Whether any turn can have this fault.
     pub fn has(&self, kind: &Kind) -> bool {
         self.cards.iter().flatten().flatten().any(|dealt| dealt.name == kind.name)
     }
 
-    /// How many turns deal every card once.
+    /// The number of turns in a round.
     pub fn round(&self) -> usize {
         self.cards.len()
     }
@@ -133,7 +133,7 @@ fn named<'a>(all: &'a [Kind], word: &str) -> Result<Vec<&'a Kind>> {
     Ok(named)
 }
 
-/// Each of the first with each of the second that goes with it.
+/// Every pair of a fault from each list that may be active together.
 fn pairs<'a>(first: &[&'a Kind], second: &[&'a Kind]) -> Card<'a> {
     let all = first.iter().flat_map(|a| second.iter().map(move |b| (*a, *b)));
     all.filter(|(a, b)| a.goes_with(b)).map(|(a, b)| if b.precedes(a) { vec![b, a] } else { vec![a, b] }).collect()
@@ -145,10 +145,10 @@ mod tests {
     use crate::faults::catalogue;
     use rand::SeedableRng;
 
-    fn dealt(seed: u64, wanted: &[&str], turns: usize) -> Vec<(Vec<&'static str>, Duration)> {
+    fn dealt(seed: u64, selection: &[&str], turns: usize) -> Vec<(Vec<&'static str>, Duration)> {
         let all = catalogue();
-        let wanted: Vec<String> = wanted.iter().map(|w| (*w).to_owned()).collect();
-        let mut schedule = Schedule::new(&all, &wanted).unwrap();
+        let selection: Vec<String> = selection.iter().map(|w| (*w).to_owned()).collect();
+        let mut schedule = Schedule::new(&all, &selection).unwrap();
         let mut random = StdRng::seed_from_u64(seed);
         (0..turns)
             .map(|_| schedule.deal(&mut random))
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_bad_sector_follows_an_operator_and_precedes_other_faults() {
-        let position = |wanted| dealt(1, &[wanted], 1)[0].0.iter().position(|name| *name == "bad-sector");
+        let position = |selection| dealt(1, &[selection], 1)[0].0.iter().position(|name| *name == "bad-sector");
         assert_eq!(position("kill+bad-sector"), Some(0));
         assert_eq!(position("reassign+bad-sector"), Some(1));
         assert_eq!(position("bad-sector+reassign"), Some(1));
@@ -265,8 +265,8 @@ mod tests {
         let all = catalogue();
         let secured = campaign_runs("secured=\"");
         assert!(campaign_runs(ALL_RUNS).iter().filter(|run| secured.contains(run)).any(|run| {
-            let wanted: Vec<String> = run.split(',').map(str::to_owned).collect();
-            let schedule = Schedule::new(&all, &wanted).unwrap();
+            let selection: Vec<String> = run.split(',').map(str::to_owned).collect();
+            let schedule = Schedule::new(&all, &selection).unwrap();
             let needs = |need| all.iter().any(|kind| kind.need == need && schedule.has(kind));
             needs(Need::SecondDisks) && needs(Need::Bucket)
         }));
@@ -277,9 +277,9 @@ mod tests {
         let all = catalogue();
         let mut words = Vec::new();
         for run in campaign_runs(ALL_RUNS) {
-            let wanted: Vec<String> = run.split(',').map(str::to_owned).collect();
-            Schedule::new(&all, &wanted).unwrap();
-            words.extend(wanted);
+            let selection: Vec<String> = run.split(',').map(str::to_owned).collect();
+            Schedule::new(&all, &selection).unwrap();
+            words.extend(selection);
         }
         for kind in &all {
             assert!(words.iter().any(|word| word == kind.group), "no run has {} by itself", kind.name);

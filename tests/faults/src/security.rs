@@ -46,10 +46,10 @@ const GRANTS: [(i8, i8); 5] =
 
 static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
 
-/// What all clusters of this process share.
+/// The credentials that all clusters of this process share.
 pub struct Credentials {
     dir: PathBuf,
-    /// Of both users.
+    /// The password of both users.
     password: String,
     tls: Arc<ClientConfig>,
 }
@@ -77,10 +77,10 @@ pub fn init(rookery: &Path, run: &Path) -> Result<()> {
     let tls =
         Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth());
     let password = fs::read_to_string(dir.join("admin.password"))?.trim().to_owned();
-    let made = CREDENTIALS.get_or_init(|| Credentials { dir, password, tls });
+    let stored = CREDENTIALS.get_or_init(|| Credentials { dir, password, tls });
     for (library, of_admin) in [(Library::Java, "client"), (Library::Librdkafka, "kcat")] {
-        let properties = fs::read_to_string(made.properties(of_admin))?;
-        fs::write(made.properties(library.name()), properties.replace(ADMIN, USER))?;
+        let properties = fs::read_to_string(stored.properties(of_admin))?;
+        fs::write(stored.properties(library.name()), properties.replace(ADMIN, USER))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! One connection to one broker, over Kafka's protocol, with a deadline for everything.
+//! A blocking Kafka connection to one broker. Every operation has a deadline.
 
 use crate::security::{self, Stream};
 use anyhow::{Context, Result, bail};
@@ -29,7 +29,6 @@ const CREATE_TOPICS: i16 = 5;
 const DELETE_TOPICS: i16 = 5;
 const DELETE_RECORDS: i16 = 2;
 
-/// A connection.
 pub struct Wire {
     /// The socket under `stream`, for timeouts.
     socket: TcpStream,
@@ -38,7 +37,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Connect before the deadline.
+    /// Connects, or fails at the deadline.
     pub fn open(address: SocketAddr, deadline: Instant) -> Result<Wire> {
         let socket = TcpStream::connect_timeout(&address, left(deadline)?)?;
         socket.set_nodelay(true)?;
@@ -61,7 +60,7 @@ impl Wire {
         let mut length = [0; 4];
         self.read(&mut length, deadline)?;
         let length = usize::try_from(i32::from_be_bytes(length)).ok().filter(|l| *l <= FRAME_BYTES_MAX);
-        let mut body = vec![0; length.context("that is no Kafka answer")?];
+        let mut body = vec![0; length.context("not a Kafka response")?];
         self.read(&mut body, deadline)?;
         let (header, response) = read_response::<R>(body.into(), version)?;
         if header.correlation_id != self.correlation_id {
@@ -73,16 +72,16 @@ impl Wire {
     fn read(&mut self, mut into: &mut [u8], deadline: Instant) -> Result<()> {
         while !into.is_empty() {
             self.socket.set_read_timeout(Some(left(deadline)?))?;
-            let got = self.stream.read(into)?;
-            if got == 0 {
+            let count = self.stream.read(into)?;
+            if count == 0 {
                 bail!("the broker closed the connection");
             }
-            into = &mut into[got..];
+            into = &mut into[count..];
         }
         Ok(())
     }
 
-    /// Brokers and topics; all topics for `None`.
+    /// Sends a Metadata request. `None` requests all topics.
     pub fn metadata(&mut self, topic: Option<&str>, deadline: Instant) -> Result<MetadataResponse> {
         let named = |name| vec![MetadataRequestTopic { name: Some(SmolStr::new(name)), ..Default::default() }];
         let request =
@@ -91,7 +90,7 @@ impl Wire {
     }
 
     /// Writes one record with acks=all.
-    pub fn produce(&mut self, topic: &str, p: i32, value: i64, deadline: Instant) -> Result<Answer> {
+    pub fn produce(&mut self, topic: &str, p: i32, value: i64, deadline: Instant) -> Result<ProduceResult> {
         let mut batch = RecordBatchBuilder::new();
         // Use the current time, because retention would delete a lone record with timestamp 0.
         let now = std::time::UNIX_EPOCH.elapsed()?.as_millis();
@@ -106,7 +105,7 @@ impl Wire {
         transactional_id: Option<&str>,
         batches: Vec<(i32, RecordBatch)>,
         deadline: Instant,
-    ) -> Result<Vec<Answer>> {
+    ) -> Result<Vec<ProduceResult>> {
         let mut partition_data = Vec::new();
         for (index, batch) in batches {
             partition_data.push(PartitionProduceData { index, records: Some(batch.into_bytes().into()) });
@@ -124,8 +123,8 @@ impl Wire {
             let result = results.iter().find(|result| result.index == sent.index);
             let result = result.context("the response lacks a partition")?;
             Ok(match result.error_code {
-                0 => Answer::Written(result.base_offset),
-                code => Answer::Refused(explain(code)),
+                0 => ProduceResult::Written(result.base_offset),
+                code => ProduceResult::Refused(explain(code)),
             })
         };
         request.topic_data[0].partition_data.iter().map(result_of).collect()
@@ -155,7 +154,7 @@ impl Wire {
         }
     }
 
-    /// Delete a topic, if it exists.
+    /// Deletes a topic, if it exists.
     pub fn delete_topic(&mut self, name: &str, deadline: Instant) -> Result<()> {
         let request = DeleteTopicsRequest { topic_names: vec![name.into()], timeout_ms: 10_000, ..Default::default() };
         let response = self.request(&request, DELETE_TOPICS, deadline)?;
@@ -166,7 +165,7 @@ impl Wire {
         }
     }
 
-    /// Delete the records of a partition below an offset.
+    /// Deletes the records of a partition below an offset.
     pub fn delete_records(&mut self, topic: &str, p: i32, offset: i64, deadline: Instant) -> Result<()> {
         let partitions = vec![DeleteRecordsPartition { partition_index: p, offset }];
         let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
@@ -188,7 +187,7 @@ fn config(name: &str, value: &str) -> rookery_protocol::messages::create_topics:
 
 /// A partition's result in a Produce response.
 #[derive(Debug)]
-pub enum Answer {
+pub enum ProduceResult {
     /// Acknowledged, with this base offset.
     Written(i64),
     /// Failed with this error. After some errors, the record may still be in the log.

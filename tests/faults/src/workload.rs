@@ -24,7 +24,7 @@ const RECENT_BYTES: u64 = 64 << 10;
 /// Bytes of a record's value, by default.
 pub const RECORD_BYTES: u32 = 100;
 
-/// Which client library.
+/// A client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Library {
     /// librdkafka, through confluent-kafka.
@@ -68,28 +68,28 @@ impl Library {
     }
 }
 
-/// Where the libraries are, made by `tests/clients/setup`.
+/// The paths of the client libraries, which `tests/clients/setup` installs.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Runtimes {
-    /// Folder of `tests/clients/setup confluent`
+    /// Directory from `tests/clients/setup confluent`
     #[arg(long, env = "FAULTS_LIBRDKAFKA")]
     librdkafka: Option<PathBuf>,
-    /// Folder of `tests/clients/setup java`
+    /// Directory from `tests/clients/setup java`
     #[arg(long, env = "FAULTS_JAVA")]
     java: Option<PathBuf>,
-    /// Folder of the clients' programs
+    /// Directory with the client programs
     #[arg(long, default_value = "tests/faults/clients")]
     pub programs: PathBuf,
 }
 
-/// What a client does.
+/// The role of a client process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Sends.
+    /// Sends unique values to every partition.
     Producer,
-    /// Reads everything by itself.
+    /// Reads all partitions without a group.
     Consumer,
-    /// The same, and notes each record as it comes: for its latency. librdkafka only.
+    /// Like `Consumer`, and logs each record on arrival to measure its latency. librdkafka only.
     Tail,
     /// Reads as a member of a group.
     Member,
@@ -122,14 +122,12 @@ impl Role {
     }
 }
 
-/// A client to be started.
+/// The parameters of a client process.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Its name: that of its files.
+    /// The client's name, and that of its files.
     pub name: String,
-    /// On which library.
     pub library: Library,
-    /// What it does.
     pub role: Role,
     /// The writer number, which selects the range of its values.
     pub writer: i64,
@@ -137,7 +135,6 @@ pub struct Plan {
     pub rate: f64,
     /// The size of each record's value.
     pub record_bytes: u32,
-    /// Its group.
     pub group: String,
     /// More command-line options for its program.
     pub options: Vec<String>,
@@ -148,23 +145,21 @@ pub struct Plan {
 pub struct Goal {
     /// `HOST:PORT,…`
     pub bootstrap: String,
-    /// The topic's name.
     pub topic: String,
     /// The partition count.
     pub partitions: i32,
 }
 
-/// A client that runs.
+/// A running client process.
 pub struct Client {
-    /// As it was planned.
     pub plan: Plan,
     process: Child,
-    /// Where its files are.
+    /// The run's directory.
     run: PathBuf,
 }
 
 impl Plan {
-    /// Start it.
+    /// Starts the client.
     pub fn start(&self, lab: &Lab, runtimes: &Runtimes, run: &Path, goal: &Goal) -> Result<Client> {
         let mut command = match self.library {
             Library::Librdkafka => {
@@ -247,21 +242,21 @@ impl Client {
             file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(RECENT_BYTES)))?;
             Ok(BufReader::new(file).lines().map_while(Result::ok))
         });
-        // The first line and the last may be halves.
+        // The first and the last line may be incomplete.
         let mut lines = lately.into_iter().flatten().filter_map(|line| serde_json::from_str::<Line>(&line).ok());
         lines.any(|line| line.t >= since && matches!(line.op, Op::Ack { .. }))
     }
 
-    /// Describes its exit if it has exited, which no client should do unasked.
-    pub fn deserted(&mut self) -> Option<String> {
+    /// Describes the client's exit, if it has exited. No client may exit before it is stopped.
+    pub fn unexpected_exit(&mut self) -> Option<String> {
         let status = self.process.try_wait().ok().flatten()?;
         Some(format!("{0} ended by itself: {status}: see {0}.err", self.plan.name))
     }
 
-    /// Wait until it has ended.
-    pub fn wait(mut self, patience: Duration, stop: &Stop) -> Result<()> {
+    /// Waits until the client has exited.
+    pub fn wait(mut self, timeout: Duration, stop: &Stop) -> Result<()> {
         self.request_stop();
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         loop {
             if let Some(status) = self.process.try_wait()? {
                 if !status.success() {
@@ -271,7 +266,7 @@ impl Client {
             }
             if Instant::now() > end {
                 let stacks = self.keep_stacks();
-                bail!("{} has not ended after {} s: {stacks}", self.plan.name, patience.as_secs());
+                bail!("{} has not ended after {} s: {stacks}", self.plan.name, timeout.as_secs());
             }
             stop.sleep(Duration::from_millis(20))?;
         }
@@ -297,7 +292,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // Only one that was not waited for still runs.
+        // The process may still run, unless `wait` has succeeded.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -79,9 +79,9 @@ fn directory_disk_and_isr_changes_produce_events_with_their_causes() {
     cluster.register(2, &[(directory(2, 1), DirectoryState::LogLost)]).expect("registered");
     let happened = last(&cluster);
     let EventDetail::BrokerRegistered { directories, .. } = &happened[0].1 else { panic!("{happened:?}") };
-    let said: Vec<_> = directories.listed.iter().map(|d| (d.id, d.before, d.after)).collect();
+    let changes: Vec<_> = directories.listed.iter().map(|d| (d.id, d.before, d.after)).collect();
     let (online, lost) = (Some(DirectoryState::Online), Some(DirectoryState::LogLost));
-    assert_eq!(said, [(directory(2, 0), online, None), (directory(2, 1), None, lost)]);
+    assert_eq!(changes, [(directory(2, 0), online, None), (directory(2, 1), None, lost)]);
     assert_eq!(transition(&happened[1].1).0, Kind::IsrShrunk);
     let report = |cluster: &mut Cluster, broker: i32, state, reopened: bool| {
         let at = directory(broker, 0);
@@ -236,15 +236,15 @@ fn decisions_of_one_batch_keep_their_causes() {
     }
     assert_eq!(batch.image().events, cluster.image.events, "no decision sees events");
     cluster.commit(batch.into_records());
-    let asked = Cause::TopicCreationRequested;
+    let requested = Cause::TopicCreationRequested;
     let declared_dead = Cause::DeclaredDead(why);
     assert_eq!(
         kinds(&cluster),
         [
-            (asked, "topics_created"),
+            (requested, "topics_created"),
             (declared_dead, "broker_fenced"),
             (declared_dead, "leader_elected"),
-            (asked, "topics_created")
+            (requested, "topics_created")
         ]
     );
     let (_, event) = cluster.image.events.iter().next_back().expect("an event");

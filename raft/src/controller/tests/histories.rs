@@ -146,17 +146,17 @@ struct History {
     cluster: Cluster,
     disks: BTreeMap<i32, u8>,
     holders: Holders,
-    unclean_asked: bool,
+    unclean_requested: bool,
 }
 
 impl History {
     fn new() -> Self {
-        Self { cluster: Cluster::formed(3), disks: BTreeMap::new(), holders: Holders::new(), unclean_asked: false }
+        Self { cluster: Cluster::formed(3), disks: BTreeMap::new(), holders: Holders::new(), unclean_requested: false }
     }
 
     fn run(&mut self, step: &Step) {
         let before = self.cluster.image.clone();
-        self.unclean_asked = matches!(step, Step::Elect { unclean: true });
+        self.unclean_requested = matches!(step, Step::Elect { unclean: true });
         self.lose_data(step);
         // Requests may be refused; only the resulting state is checked.
         let _ = self.request(step);
@@ -213,7 +213,7 @@ impl History {
     fn request(&mut self, step: &Step) -> Option<ControllerResult> {
         let epoch_of = |cluster: &Cluster, broker: i32| cluster.epochs.get(&NodeId(broker)).copied();
         let name = |topic: u8| format!("topic-{topic}");
-        let answer = match step {
+        let response = match step {
             Step::Start { broker, disk } => {
                 if let Some(epoch) = epoch_of(&self.cluster, *broker) {
                     self.cluster.controller.heartbeat_connection_closed(NodeId(*broker), epoch);
@@ -227,9 +227,9 @@ impl History {
                     Disk::Offline => DirectoryState::Offline,
                 };
                 let at = self.directory_of(*broker);
-                let answer = self.cluster.register(*broker, &[(at, state)]);
-                assert!(answer.is_ok(), "{answer:?}");
-                answer
+                let response = self.cluster.register(*broker, &[(at, state)]);
+                assert!(response.is_ok(), "{response:?}");
+                response
             }
             Step::Beat { broker } => {
                 epoch_of(&self.cluster, *broker)?;
@@ -348,7 +348,7 @@ impl History {
                 return None;
             }
         };
-        Some(answer)
+        Some(response)
     }
 
     fn propose_isr(&mut self, pick: &prop::sample::Index, mask: u8) -> Option<ControllerResult> {
@@ -429,10 +429,10 @@ impl History {
         holders.retain(|r| partition.replicas.contains(r));
         let new_leader = old.is_some_and(|old| old.leader_epoch != partition.leader_epoch) && partition.has_leader();
         if new_leader && !holders.contains(&partition.leader) {
-            assert!(enabled || self.unclean_asked, "{id}: {} leads without holding everything", partition.leader);
+            assert!(enabled || self.unclean_requested, "{id}: {} leads without holding everything", partition.leader);
             assert_eq!(partition.recovery_state, LeaderRecoveryState::Recovering, "{id}: not marked as recovering");
         }
-        if new_leader && (enabled || self.unclean_asked) && partition.isr.len() == 1 && partition.elr.is_empty() {
+        if new_leader && (enabled || self.unclean_requested) && partition.isr.len() == 1 && partition.elr.is_empty() {
             // The new leader's log now defines the history.
             *holders = ReplicaList::from([partition.leader]);
         }

@@ -95,8 +95,8 @@ fn impossible_targets_are_refused() {
     let fewer = PartitionReassignment { partition, replicas: Some(vec![NodeId(1)]) };
     let partitions = vec![fewer.clone(), fewer];
     let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: false };
-    let answer = cluster.request(ControllerRequest::AlterPartitionReassignments(request));
-    let Ok(ControllerResponse::AlterPartitionReassignments(results)) = answer else { panic!("{answer:?}") };
+    let response = cluster.request(ControllerRequest::AlterPartitionReassignments(request));
+    let Ok(ControllerResponse::AlterPartitionReassignments(results)) = response else { panic!("{response:?}") };
     assert!(matches!(results[0], Err(ControllerError::InvalidReplicationFactor(_))), "{results:?}");
     assert!(matches!(results[1], Err(ControllerError::InvalidRequest(_))), "{results:?}");
     assert!(!cluster.partition(id).is_reassigning());

@@ -127,8 +127,8 @@ fn rack(broker: NodeId) -> i32 {
 fn start_in_rack(cluster: &mut Cluster, id: i32) {
     let mut request = cluster.registration(id, &[(directory(id, 0), DirectoryState::Online)]);
     request.rack = Some(format!("rack-{}", rack(NodeId(id))));
-    let answer = cluster.request(ControllerRequest::RegisterBroker(request));
-    let Ok(ControllerResponse::RegisterBroker { epoch }) = answer else { panic!("{answer:?}") };
+    let response = cluster.request(ControllerRequest::RegisterBroker(request));
+    let Ok(ControllerResponse::RegisterBroker { epoch }) = response else { panic!("{response:?}") };
     cluster.epochs.insert(NodeId(id), epoch);
     cluster.heartbeat(id);
 }

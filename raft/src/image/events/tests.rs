@@ -67,9 +67,9 @@ fn config_events_hide_secrets() {
     let image = replay(MetadataImage::default(), &records);
     assert!(!format!("{:?}", image.events).contains("hunter2"));
     let image = replay(image, &[MetadataRecord::Provenance(provenance(2)), set("ssl.keystore.password", "other")]);
-    let told: Vec<_> = image.events.iter().map(|(_, event)| event.what.clone()).collect();
-    let EventDetail::ConfigsChanged(first) = &told[0] else { panic!("{told:?}") };
-    let EventDetail::ConfigsChanged(second) = &told[1] else { panic!("{told:?}") };
+    let kept: Vec<_> = image.events.iter().map(|(_, event)| event.what.clone()).collect();
+    let EventDetail::ConfigsChanged(first) = &kept[0] else { panic!("{kept:?}") };
+    let EventDetail::ConfigsChanged(second) = &kept[1] else { panic!("{kept:?}") };
     assert_eq!((&first.listed[0].before, &first.listed[0].after), (&ConfigValue::Default, &ConfigValue::Hidden));
     assert_eq!((&second.listed[0].before, &second.listed[0].after), (&ConfigValue::Hidden, &ConfigValue::Hidden));
     assert_eq!(first.listed[1].after, ConfigValue::Set("x".repeat(TEXT_BYTES_MAX)), "cut");

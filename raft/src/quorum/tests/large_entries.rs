@@ -40,7 +40,7 @@ fn has_all_values(image: &MetadataImage) -> bool {
 fn a_request_larger_than_a_frame_reaches_voters_and_observers_of_earlier_releases() {
     simulate_seed(0, async {
         let cluster = Cluster::formed(3).await;
-        cluster.hub.frame_bytes.lock().extend([1, 2, 3, 9].map(|id| (NodeId(id), RELEASED_FRAME_BYTES)));
+        cluster.network.frame_bytes.lock().extend([1, 2, 3, 9].map(|id| (NodeId(id), RELEASED_FRAME_BYTES)));
         cluster.write(1).await;
         let observer = cluster.observer(None);
         let response = Rt::timeout(WAIT_TIMEOUT, cluster.request(set_large_values(VALUES))).await.expect("a response");
@@ -63,7 +63,7 @@ fn an_oversized_entry_in_an_existing_log_reaches_observers_and_new_voters() {
         cluster.kill(1).await;
         cluster.start(1).await;
 
-        cluster.hub.frame_bytes.lock().insert(NodeId(9), RELEASED_FRAME_BYTES);
+        cluster.network.frame_bytes.lock().insert(NodeId(9), RELEASED_FRAME_BYTES);
         let observer = cluster.observer(None);
         cluster.until("the observer follows", || (value_of(&observer.image()) == Some(2)).then_some(())).await;
         assert!(has_all_values(&observer.image()));
@@ -87,7 +87,7 @@ fn an_entry_that_cannot_be_replicated_is_reported_until_it_is() {
         let observer = cluster.observer(None);
         cluster.until("the observer follows", || value_of(&observer.image())).await;
         cluster.kill(down).await;
-        cluster.hub.frame_bytes.lock().extend([(NodeId(narrow), VALUE_BYTES), (NodeId(9), VALUE_BYTES)]);
+        cluster.network.frame_bytes.lock().extend([(NodeId(narrow), VALUE_BYTES), (NodeId(9), VALUE_BYTES)]);
         cluster.request(set_large_values(1)).await;
         let offset = leader.image().offset;
 
@@ -98,12 +98,12 @@ fn an_entry_that_cannot_be_replicated_is_reported_until_it_is() {
         );
         assert_eq!(stalls, [expected], "a voter that is down is not a stall");
 
-        cluster.hub.frame_bytes.lock().remove(&NodeId(narrow));
+        cluster.network.frame_bytes.lock().remove(&NodeId(narrow));
         cluster.until("the stall ends", || leader.replication_stalls().is_empty().then_some(())).await;
         let too_large = || observer.replication_stall().filter(|stall| stall.cause.contains("too large"));
         let stall = cluster.until("the observer reports it", too_large).await;
         assert!(stall.to_string().starts_with(&format!("metadata from offset {offset} cannot be fetched")), "{stall}");
-        cluster.hub.frame_bytes.lock().clear();
+        cluster.network.frame_bytes.lock().clear();
         cluster.until("its stall ends", || observer.replication_stall().is_none().then_some(())).await;
     });
 }
@@ -120,12 +120,12 @@ fn a_snapshot_that_cannot_be_replicated_is_reported() {
         for value in 2..30 {
             cluster.write(value).await;
         }
-        cluster.hub.frame_bytes.lock().insert(NodeId(behind), VALUE_BYTES);
+        cluster.network.frame_bytes.lock().insert(NodeId(behind), VALUE_BYTES);
         cluster.start(behind).await;
         let leader = cluster.voter(leader);
         let stall = cluster.until("a stall", || leader.replication_stalls().pop()).await;
         assert!(stall.to_string().starts_with("the metadata snapshot cannot be replicated"), "{stall}");
-        cluster.hub.frame_bytes.lock().clear();
+        cluster.network.frame_bytes.lock().clear();
         cluster.until("the stall ends", || leader.replication_stalls().is_empty().then_some(())).await;
         cluster.agree(29).await;
     });

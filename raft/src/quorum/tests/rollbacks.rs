@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     fn drop_requests(&self, filter: impl Fn(i32, i32, &Request) -> bool + Send + 'static) {
-        *self.hub.drops.lock() = Some(Box::new(filter));
+        *self.network.drops.lock() = Some(Box::new(filter));
     }
 
     /// Starts node 2 and `other`, and lets node 2 win the next term and write `values`.
@@ -514,7 +514,7 @@ fn without_a_rollback_no_fork_is_ever_reported() {
             let cluster = random_faults(seed, false).await;
             cluster.write(3).await;
             cluster.agree(3).await;
-            assert_eq!(cluster.hub.forks.load(Ordering::Relaxed), 0, "seed {seed}");
+            assert_eq!(cluster.network.forks.load(Ordering::Relaxed), 0, "seed {seed}");
         });
     }
 }
@@ -531,7 +531,7 @@ fn after_any_rollbacks_each_voter_follows_the_leader_or_reports_a_fork() {
                 voters.iter().all(|voter| Some(voter.image()) == leader || voter.exclusion().is_some()).then_some(())
             };
             cluster.until(&format!("seed {seed} settles"), is_settled).await;
-            forks += cluster.hub.forks.load(Ordering::Relaxed);
+            forks += cluster.network.forks.load(Ordering::Relaxed);
         });
     }
     assert_ne!(forks, 0, "no seed forked the log");

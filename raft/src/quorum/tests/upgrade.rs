@@ -25,7 +25,7 @@ impl Cluster {
     }
 
     fn set_outdated(&self, nodes: &[i32]) {
-        *self.hub.outdated.lock() = nodes.iter().copied().map(NodeId).collect();
+        *self.network.outdated.lock() = nodes.iter().copied().map(NodeId).collect();
     }
 
     fn is_finalized(&self) -> bool {
@@ -59,7 +59,7 @@ fn before_finalization_nodes_send_only_released_requests() {
             cluster.write(10 + i as u64).await;
         }
         cluster.agree(14).await;
-        assert_eq!(cluster.hub.level_7_requests.load(Ordering::Relaxed), 0);
+        assert_eq!(cluster.network.level_7_requests.load(Ordering::Relaxed), 0);
 
         cluster.set_outdated(&[]);
         let FeatureLevel { name, level, .. } = FeatureLevel::METADATA_7;
@@ -70,7 +70,7 @@ fn before_finalization_nodes_send_only_released_requests() {
         assert_eq!(cluster.watch(5).await.inactive_ms, 0);
         cluster.write(2).await;
         cluster.agree(2).await;
-        assert_ne!(cluster.hub.level_7_requests.load(Ordering::Relaxed), 0);
+        assert_ne!(cluster.network.level_7_requests.load(Ordering::Relaxed), 0);
     });
 }
 
@@ -83,7 +83,7 @@ fn outdated_unreachable_and_wiped_voters_block_finalization() {
         cluster.set_outdated(&[]);
         cluster.kill(2).await;
         cluster.wipe(2);
-        cluster.hub.cut.lock().clear();
+        cluster.network.cut.lock().clear();
         cluster.start(2).await;
         cluster.assert_blocked_by("unreachable voters: 2").await;
         cluster.add_voter(cluster.id(2)).await;

@@ -433,8 +433,8 @@ impl Node {
         }
         let is_due = |_: &u64, (_, sent): &mut (MarkerJob, u64)| *sent + RETRY_MS <= net.now;
         let mut due: Vec<_> = self.jobs.extract_if(.., is_due).map(|(_, (job, _))| job).collect();
-        for unanswered in due.iter().flat_map(|job| job.partitions.iter()) {
-            drop(self.generations.begin(BrokerEpoch(0), NodeId(unanswered.partition)));
+        for pending in due.iter().flat_map(|job| job.partitions.iter()) {
+            drop(self.generations.begin(BrokerEpoch(0), NodeId(pending.partition)));
         }
         due.extend(self.shard.jobs.try_iter());
         for job in due {

@@ -338,7 +338,7 @@ async fn a_repair_waits_until_the_peer_has_cleaned_as_far() {
     follower.set("log.cleaner.min.cleanable.ratio", "1");
     follower.set("log.roll.ms", WEEK_MS);
     leader.clean().await;
-    leader.store.rot(P, 0, 30);
+    leader.store.corrupt(P, 0, 30);
     let log = leader.partition().log();
     log.scrub(0, usize::MAX).unwrap();
     for damaged in [1, 0] {
@@ -354,7 +354,7 @@ async fn a_repair_waits_until_the_peer_has_cleaned_as_far() {
 async fn a_damaged_batch_that_the_peer_has_removed_is_removed_too() {
     let [leader, follower] = pair("abbc");
     leader.clean().await;
-    follower.store.rot(P, 1, 30);
+    follower.store.corrupt(P, 1, 30);
     follower.clean().await;
     assert!(matches!(follower.cleaner.problems()[..], [(P, CompactionProblem::Uncleanable(_))]));
     follower.manager.maintenance.repair.run_round(&mut Waiting::default()).await;
@@ -370,7 +370,7 @@ async fn a_log_that_needs_a_tombstone_that_its_peer_has_removed_is_marked_failed
     leader.partition().log().update_compaction_state(|state, _| state.horizon = 3).unwrap();
     leader.wait();
     leader.clean().await;
-    follower.store.rot(P, 1, 30);
+    follower.store.corrupt(P, 1, 30);
     follower.partition().log().scrub(0, usize::MAX).unwrap();
     let mut waiting = Waiting::default();
     for failed_in in [None, Some(EPOCH)] {
@@ -449,7 +449,7 @@ async fn an_empty_log_forgets_an_open_transaction_only_if_its_marker_may_be_gone
 async fn a_peer_that_was_unavailable_gets_time_to_clean_before_the_log_is_marked_failed() {
     let [mut leader, mut follower] = pair("aAb");
     leader.clean().await;
-    leader.store.rot(P, 0, 30);
+    leader.store.corrupt(P, 0, 30);
     let log = leader.partition().log();
     log.scrub(0, usize::MAX).unwrap();
     // The peer refuses requests until it knows the new leader epoch.

@@ -129,7 +129,7 @@ async fn a_failed_log_saves_what_the_leader_lacks_before_it_is_replaced() {
         if fails_to_load {
             let store = pair.crash(ME);
             // The offset delta of a batch that an open replays. It is saved as it was read.
-            [25, 26].into_iter().for_each(|at| store.rot(P, 3, at));
+            [25, 26].into_iter().for_each(|at| store.corrupt(P, 3, at));
             pair.start(ME, store);
         } else {
             // Empties the cache.

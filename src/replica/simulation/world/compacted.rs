@@ -192,7 +192,7 @@ impl Compacted {
         let differing = candidates.max_by_key(|(own, peer)| peer.batch.as_ref() != Some(own.bytes()));
         let Some((damaged, peer)) = differing else { return Ok(()) };
         let offset = damaged.last_offset();
-        node.store.rot(PARTITION, offset, DAMAGED_BYTE);
+        node.store.corrupt(PARTITION, offset, DAMAGED_BYTE);
         assert_eq!(log.scrub(offset, 0).map(|step| step.damaged), Ok(1));
         let run = self.world.nodes[source].partition.run_for_peer(epoch, &[offset]).expect("it served one batch");
         assert_eq!((run.batches, run.state), (vec![Ok(peer.batch.clone())], peer.state));
@@ -200,7 +200,7 @@ impl Compacted {
         if node.partition.repair_run(epoch, &copies, Some(peer.state)) == Ok(vec![Ok(RepairOutcome::Queued)]) {
             node.store.commit();
         } else {
-            node.store.rot(PARTITION, offset, DAMAGED_BYTE);
+            node.store.corrupt(PARTITION, offset, DAMAGED_BYTE);
             assert_eq!(log.is_still_damaged(offset), Ok(false));
             self.reached.insert("refused repair");
             return Ok(());

@@ -23,7 +23,7 @@ use super::faults::Fault;
 use super::workload::client::{Call, Client, Target};
 use super::workload::delivery::Late;
 use super::workload::{Application, Shared, Stage, TOPIC, Workload};
-use super::{NODES, Seen, TROUBLE, Violation, World};
+use super::{FAULT_PERIOD, NODES, Seen, Violation, World};
 use consumer::{Consumer, Library};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -94,7 +94,7 @@ impl World {
         self.producers.clear();
         self.settings.push(("log.retention.check.interval.ms", "100"));
         // These act on the topic of the plain producers.
-        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean | Fault::MinInsync));
         self.fault_kinds.extend([Fault::Crash, Fault::Pause]);
         if is_unclean {
             self.desired_state.unclean_was_allowed = true;
@@ -126,13 +126,13 @@ impl World {
 
     /// Mixes the faults of the seed with outages of all nodes, and of two nodes in turn.
     fn run_outages(&mut self, workload: &mut Workload, is_unclean: bool) -> Result<(), Violation> {
-        let end = self.now + TROUBLE;
+        let end = self.now + FAULT_PERIOD;
         // Other faults restart nodes, which delays unclean elections. So the first one comes now.
         while is_unclean && self.unclean_epochs.is_empty() && self.now < end {
             (0..500).try_for_each(|_| self.tick_with(workload))?;
             self.fail_in_turn(workload, is_unclean)?;
         }
-        let end = self.now + TROUBLE;
+        let end = self.now + FAULT_PERIOD;
         while self.now < end {
             let calm = self.rng.random_range(300..1_500);
             (0..calm).try_for_each(|_| self.tick_with(workload))?;

@@ -1,7 +1,7 @@
 //! The balancer on whole nodes. Partitions have two replicas, so that one broker is spare.
 
 use super::faults::Fault;
-use super::{PARTITIONS, Seen, TROUBLE, Violation, World, run_world};
+use super::{FAULT_PERIOD, PARTITIONS, Seen, Violation, World, run_world};
 use futures_util::FutureExt;
 use rookery_balancer::planner::{Metric, WhatIf};
 use rookery_balancer::{Balancer, State};
@@ -59,13 +59,13 @@ impl World {
     }
 
     fn run_healing_under_faults(&mut self) -> Result<Seen, Violation> {
-        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean));
         self.fault_kinds.extend([Fault::Crash, Fault::Isolate, Fault::Move]);
         self.settings.push(("balancer.stuck.timeout.ms", "1000"));
         self.start_with_spare_broker([0, 1])?;
         self.crash(0, 3_000);
         self.until(3_000, "a repair", World::is_moving)?;
-        (0..TROUBLE).try_for_each(|_| self.tick(true))?;
+        (0..FAULT_PERIOD).try_for_each(|_| self.tick(true))?;
         self.heal_and_check()
     }
 

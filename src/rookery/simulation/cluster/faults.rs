@@ -1,6 +1,6 @@
 //! Injects and repairs faults of the machines, their disks and the network between them.
 
-use super::machine::{Rot, Voting, durable};
+use super::machine::{CorruptBatch, Voting, durable};
 use super::{MIN_INSYNC, World};
 use bytes::Bytes;
 use rand::RngExt;
@@ -27,7 +27,7 @@ pub(super) enum Fault {
     /// Two nodes cannot reach each other; the third reaches both.
     Part,
     /// Loss and delay everywhere.
-    SpoilLinks,
+    DegradeLinks,
     /// The metadata quorum's messages are dropped; all others are delivered.
     NoQuorum,
     /// A commit fails, and with it the store; the next open may find nothing.
@@ -41,7 +41,7 @@ pub(super) enum Fault {
     /// A machine comes back without its records, or without its whole disk.
     LoseDisk,
     /// Bytes of a stored batch are corrupted.
-    Rot,
+    Corrupt,
     /// All machines lose power.
     PowerCut,
     /// A controlled shutdown and a restart.
@@ -69,14 +69,14 @@ impl Fault {
         Self::Isolate,
         Self::OneWay,
         Self::Part,
-        Self::SpoilLinks,
+        Self::DegradeLinks,
         Self::NoQuorum,
         Self::FailSync,
         Self::SlowDisk,
         Self::FullDisk,
         Self::QuorumDisk,
         Self::LoseDisk,
-        Self::Rot,
+        Self::Corrupt,
         Self::PowerCut,
         Self::Leave,
         Self::Rolling,
@@ -89,7 +89,7 @@ impl World {
     /// Chooses the run's fault kinds. A third of the seeds use all kinds and the rest a random
     /// subset, except for unclean elections, which a sixth of the seeds use. `ROOKERY_SIM_FAULTS`
     /// overrides the choice.
-    pub(super) fn choose_climate(&mut self, seed: u64) {
+    pub(super) fn choose_fault_kinds(&mut self, seed: u64) {
         let all = seed.is_multiple_of(3);
         let named = std::env::var("ROOKERY_SIM_FAULTS").ok();
         let is_enabled = |fault: &Fault| match &named {
@@ -118,7 +118,7 @@ impl World {
                 self.isolate(at, until, way);
             }
             Fault::Part => self.part(at, until),
-            Fault::SpoilLinks => self.spoil_links(until),
+            Fault::DegradeLinks => self.degrade_links(until),
             Fault::NoQuorum => self.stop_votes(until + duration_ms),
             Fault::FailSync if self.chance(25) => self.machines[at].forgets = true,
             Fault::FailSync => {
@@ -141,7 +141,7 @@ impl World {
                 let whole = self.chance(50);
                 self.lose_disk(at, duration_ms, whole);
             }
-            Fault::Rot => self.rot(at),
+            Fault::Corrupt => self.corrupt(at),
             Fault::PowerCut => {
                 self.seen.add("power_cuts");
                 for at in 0..self.machines.len() {
@@ -257,7 +257,7 @@ impl World {
         ids.clone().flat_map(|from| ids.clone().filter(move |to| *to != from).map(move |to| (from, to))).collect()
     }
 
-    fn spoil_links(&mut self, until: u64) {
+    fn degrade_links(&mut self, until: u64) {
         self.seen.add("lossy");
         for (from, to) in self.pairs() {
             let (loss, delay) = (self.rng.random_range(0..30), self.rng.random_range(0..120));
@@ -302,8 +302,8 @@ impl World {
 
     /// Corrupts a committed batch that the other two machines also hold. Two copies of the same
     /// data are never corrupt at once.
-    fn rot(&mut self, at: usize) {
-        let elsewhere = self.rotten.iter().any(|rot| rot.at != at);
+    fn corrupt(&mut self, at: usize) {
+        let elsewhere = self.corrupt_batches.iter().any(|batch| batch.at != at);
         let lost = self.machines.iter().any(|machine| machine.lost || !machine.voting.is_settled());
         let few = self.desired_state.least_insync < MIN_INSYNC;
         if elsewhere || lost || few || self.machines[at].process.is_none() || self.partitions.is_empty() {
@@ -325,39 +325,39 @@ impl World {
         if !registration.is_some_and(|p| has_other_candidate(p, self.machines[at].id)) {
             return;
         }
-        self.seen.add("rotten");
+        self.seen.add("corrupted");
         let byte = self.rng.random_range(8..intact.len());
-        self.machines[at].store.rot(id, offset, byte);
+        self.machines[at].store.corrupt(id, offset, byte);
         if byte.is_multiple_of(3) {
             // The offset delta too: a log cannot recover such a header when it opens.
-            [25, 26].into_iter().for_each(|byte| self.machines[at].store.rot(id, offset, byte));
+            [25, 26].into_iter().for_each(|byte| self.machines[at].store.corrupt(id, offset, byte));
         }
-        self.rotten.push(Rot { at, id, offset });
+        self.corrupt_batches.push(CorruptBatch { at, id, offset });
     }
 
     /// Forgets corrupt batches that have been repaired or removed with their log, and triggers a
     /// scrub for the rest.
     pub(super) fn poll_corruption(&mut self) {
-        if self.rotten.is_empty() || !self.now.is_multiple_of(20) {
+        if self.corrupt_batches.is_empty() || !self.now.is_multiple_of(20) {
             return;
         }
         let machines = &self.machines;
-        let stored = |at: usize, rot: &Rot| machines[at].store.stored_batch(rot.id, rot.offset);
+        let stored = |at: usize, batch: &CorruptBatch| machines[at].store.stored_batch(batch.id, batch.offset);
         // A batch is intact if another machine has the same bytes. After an unclean election it may
         // be a different record from the original.
-        let is_intact = |rot: &Rot, here: &Bytes| {
-            (0..machines.len()).any(|at| at != rot.at && stored(at, rot).as_ref() == Some(here))
+        let is_intact = |batch: &CorruptBatch, here: &Bytes| {
+            (0..machines.len()).any(|at| at != batch.at && stored(at, batch).as_ref() == Some(here))
         };
-        let (rotten, over): (Vec<Rot>, Vec<Rot>) = std::mem::take(&mut self.rotten)
+        let (corrupt_batches, over): (Vec<CorruptBatch>, Vec<CorruptBatch>) = std::mem::take(&mut self.corrupt_batches)
             .into_iter()
-            .partition(|rot| stored(rot.at, rot).is_some_and(|here| !is_intact(rot, &here)));
-        self.rotten = rotten;
-        for rot in over {
+            .partition(|batch| stored(batch.at, batch).is_some_and(|here| !is_intact(batch, &here)));
+        self.corrupt_batches = corrupt_batches;
+        for batch in over {
             self.seen.add("mended");
-            self.machines[rot.at].drop_log_view(rot.id);
+            self.machines[batch.at].drop_log_view(batch.id);
         }
         if self.now.is_multiple_of(300) {
-            for at in self.rotten.iter().map(|rot| rot.at).collect::<Vec<_>>() {
+            for at in self.corrupt_batches.iter().map(|batch| batch.at).collect::<Vec<_>>() {
                 if let Some(process) = self.machines[at].running() {
                     process.reach(self.now);
                     process.scrub();
@@ -387,7 +387,8 @@ impl World {
         let spared = self.all_partitions(|p| has_other_candidate(p, id));
         let others_are_intact = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
         // The only in-sync or intact copy must not be lost.
-        let needed = self.desired_state.least_insync < MIN_INSYNC || self.rotten.iter().any(|rot| rot.at != at);
+        let needed =
+            self.desired_state.least_insync < MIN_INSYNC || self.corrupt_batches.iter().any(|batch| batch.at != at);
         !needed && spared && others_are_intact && self.machines[at].voting.is_settled() && !self.machines[at].lost
     }
 

@@ -77,7 +77,7 @@ impl Voting {
 
 /// A stored batch that is corrupt and not yet repaired.
 #[derive(Debug)]
-pub(super) struct Rot {
+pub(super) struct CorruptBatch {
     /// The machine's index.
     pub at: usize,
     pub id: TopicIdPartition,

@@ -134,7 +134,7 @@ impl World {
         self.seen.add("min_insync_changes");
         // The change clears an ELR that is no longer valid. If the ISR has just lost its disk, or
         // is about to discard a corrupt log, no candidate would remain.
-        let in_danger = self.machines.iter().any(|machine| machine.lost) || !self.rotten.is_empty();
+        let in_danger = self.machines.iter().any(|machine| machine.lost) || !self.corrupt_batches.is_empty();
         let least = if in_danger { MIN_INSYNC } else { 1 };
         self.desired_state.min_insync = self.rng.random_range(least..=NODES as usize);
         self.desired_state.least_insync = self.desired_state.least_insync.min(self.desired_state.min_insync);

@@ -42,7 +42,7 @@ impl World {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
         // These act on the topic of the plain producers.
-        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean | Fault::MinInsync));
         let is_ordered = variant % 4 != 3;
         self.create_queue(PLACEMENTS[variant as usize % PLACEMENTS.len()])?;
         self.configure_share_group(is_ordered)?;

@@ -75,8 +75,8 @@ impl World {
 
     /// Injects random faults that lose no synced data and permit no unclean election.
     pub(super) fn lossless_faults(&mut self, millis: u64) -> Result<(), Violation> {
-        use Fault::{FailSync, LoseDisk, MinInsync, Rot, Unclean};
-        self.fault_kinds.retain(|fault| !matches!(fault, FailSync | LoseDisk | MinInsync | Rot | Unclean));
+        use Fault::{Corrupt, FailSync, LoseDisk, MinInsync, Unclean};
+        self.fault_kinds.retain(|fault| !matches!(fault, FailSync | LoseDisk | MinInsync | Corrupt | Unclean));
         self.next_fault = self.now + 300;
         (0..millis).try_for_each(|_| self.tick(true))
     }

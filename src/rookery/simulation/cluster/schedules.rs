@@ -115,8 +115,8 @@ impl World {
     }
 
     fn run_forming(&mut self) -> Result<Seen, Violation> {
-        use Fault::{Crash, Isolate, OneWay, Part, Pause, PowerCut, SpoilLinks};
-        self.fault_kinds = vec![Crash, Pause, Isolate, OneWay, Part, SpoilLinks, PowerCut];
+        use Fault::{Crash, DegradeLinks, Isolate, OneWay, Part, Pause, PowerCut};
+        self.fault_kinds = vec![Crash, Pause, Isolate, OneWay, Part, DegradeLinks, PowerCut];
         for _ in 0..4 {
             let calm = self.rng.random_range(0..300);
             self.pass(calm)?;
@@ -141,7 +141,7 @@ impl World {
     /// Uses every fault except corruption and unclean elections: the invariants need not hold if
     /// the only intact copy is reassigned away, or if losing records is allowed.
     fn run_moving(&mut self) -> Result<Seen, Violation> {
-        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean));
         let moves = self.fault_kinds.len().max(1);
         self.fault_kinds.extend(std::iter::repeat_n(Fault::Move, moves));
         self.run()
@@ -156,7 +156,7 @@ impl World {
     /// Uses every fault except corruption and lost disks: once another machine has lost power,
     /// those could destroy the last copy.
     fn run_caching(&mut self) -> Result<Seen, Violation> {
-        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::LoseDisk));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::LoseDisk));
         self.fault_kinds.extend([Fault::Durability, Fault::Crash, Fault::PowerCut]);
         self.request_durability();
         self.run()

@@ -70,10 +70,10 @@ impl<'a> Run<'a> {
     }
 
     fn faults(mut self) -> Result<Seen, Violation> {
-        use Fault::{Crash, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk, SpoilLinks};
+        use Fault::{Crash, DegradeLinks, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk};
         if std::env::var_os("ROOKERY_SIM_FAULTS").is_none() {
             self.world.fault_kinds =
-                vec![Crash, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk, SpoilLinks];
+                vec![Crash, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk, DegradeLinks];
         }
         // The clients race to create the topic.
         self.run_clients(1_000)?;

@@ -25,7 +25,7 @@ const SEEN: [&str; 25] = [
     "no_quorum",
     "full_disks",
     "full_to_the_end",
-    "rotten",
+    "corrupted",
     "mended",
     "unclean_elections",
     "departures",

@@ -77,7 +77,7 @@ impl World {
             self.settings.push(("remote.storage.segment.bytes", "1024"));
         }
         // The audit must be able to read every batch from its leader.
-        self.fault_kinds.retain(|fault| *fault != Fault::Rot);
+        self.fault_kinds.retain(|fault| *fault != Fault::Corrupt);
         if std::env::var_os("ROOKERY_SIM_FAULTS").is_none() {
             self.fault_kinds.push(Fault::LoseDisk);
         }

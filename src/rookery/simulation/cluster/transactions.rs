@@ -15,7 +15,7 @@ pub(super) mod producer;
 
 use super::faults::Fault;
 use super::workload::{Application, Shared, Stage, TOPIC, Workload, client, delivery};
-use super::{Seen, TROUBLE, Violation, World};
+use super::{FAULT_PERIOD, Seen, Violation, World};
 use applications::TRANSACTIONAL_IDS;
 use futures_util::FutureExt;
 use rand::RngExt;
@@ -34,7 +34,7 @@ impl World {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
         // These act on the topic of the plain producers.
-        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Rot | Fault::Unclean | Fault::MinInsync));
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean | Fault::MinInsync));
         self.create_topics()?;
         if self.chance(50) {
             self.start_with_high_epochs()?;
@@ -105,7 +105,7 @@ impl World {
     /// Most faults wait for some transactions, and strike while the last of them is ending. At
     /// random times they would mostly hit a cluster that is still recovering.
     pub(super) fn run_faults(&mut self, workload: &mut Workload) -> Result<(), Violation> {
-        let end = self.now + TROUBLE;
+        let end = self.now + FAULT_PERIOD;
         while self.now < end {
             let target = workload.shared.borrow().ended + self.rng.random_range(2..20);
             let latest = if self.chance(25) { self.now + self.rng.random_range(0..1_000) } else { end };

@@ -189,9 +189,10 @@ impl World {
             }
             for member in registration.isr.iter().chain(&registration.elr) {
                 let machine = self.machines.iter().find(|m| m.id == *member).expect("one of ours");
-                let is_rotten = self.rotten.iter().any(|rot| self.machines[rot.at].id == *member && rot.id == *id);
+                let is_corrupt =
+                    self.corrupt_batches.iter().any(|batch| self.machines[batch.at].id == *member && batch.id == *id);
                 let is_unproven = machine.is_rolled_back && !registration.isr.contains(member);
-                if !machine.lost && !is_rotten && !is_unproven {
+                if !machine.lost && !is_corrupt && !is_unproven {
                     machine.on_disk(*id, |disk| candidate(invariants, *member, "in ISR or ELR", disk))?;
                 }
             }
@@ -232,7 +233,7 @@ impl World {
             let ends: Vec<i64> = ends.collect();
             ends.len() == NODES as usize && ends.iter().all(|end| *end == ends[0])
         });
-        let intact = self.rotten.is_empty();
+        let intact = self.corrupt_batches.is_empty();
         voters && intact && same && in_sync && idle && ends
     }
 

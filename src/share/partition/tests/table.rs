@@ -55,7 +55,7 @@ fn the_table_behaves_like_a_map() {
 
 fn compare(table: &Records, model: &BTreeMap<i64, Record>, from: i64) {
     let all = || model.iter().map(|(offset, record)| (*offset, *record));
-    let offsets = |wanted: fn(State) -> bool| all().filter(move |entry| wanted(entry.1.state)).map(|entry| entry.0);
+    let offsets = |selects: fn(State) -> bool| all().filter(move |entry| selects(entry.1.state)).map(|entry| entry.0);
     assert_eq!(table.len(), model.len());
     assert!(table.starting_at(from).eq(all().filter(|entry| entry.0 >= from)));
     assert_eq!(table.first_available(from), offsets(|state| state == State::Available).find(|at| *at >= from));

@@ -386,7 +386,7 @@ fn a_damaged_batch_stops_the_pass_and_is_noted_for_repair() {
     f.put("a");
     f.clean();
     f.put("A");
-    f.store.rot(PARTITION, 0, 100);
+    f.store.corrupt(PARTITION, 0, 100);
     assert!(matches!(f.finish(&mut f.begin()), Err(CleanerError::Storage(StorageError::Corrupt(_)))));
     assert_eq!((f.log.damaged().len(), f.log.compaction_state().clean_offset), (1, 1));
 }

@@ -27,8 +27,8 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
     let faults = facts.fault_period();
     let events = || ledger.events.iter().filter(|(t, _)| faults.contains(t)).map(|(_, event)| event);
     let mut counts = Vec::new();
-    for (wanted, what) in REQUIRED {
-        let effects = events().filter(|event| matches!(event, Event::Effect { operation } if *operation == wanted));
+    for (required, what) in REQUIRED {
+        let effects = events().filter(|event| matches!(event, Event::Effect { operation } if *operation == required));
         counts.push((what.to_owned(), effects.count()));
     }
     for library in facts.clients {
@@ -44,7 +44,7 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::hand_made::Story;
+    use crate::checkers::testing::HistoryBuilder;
     use crate::history::{Op, Phase};
     use crate::report::{Verdict, judge};
 
@@ -52,7 +52,7 @@ mod tests {
     fn a_run_is_invalid_unless_an_operation_took_effect_during_the_faults() {
         let lacks_recreation = |before: Phase| {
             let effect = Op::Administration(Event::Effect { operation: Operation::Recreate });
-            let mut story = Story::default().by("faults", Op::Phase { name: before }).by("operator", effect);
+            let mut story = HistoryBuilder::default().by("faults", Op::Phase { name: before }).by("operator", effect);
             story.history.header.workloads = vec![Workload::Administration];
             let Verdict::Invalid(why) = judge(&Facts::of(&story.history), &[]) else { panic!("it is incomplete") };
             why.contains(&"no recreated topics".to_owned())

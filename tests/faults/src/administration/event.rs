@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use uuid::Uuid;
 
-/// What happened.
+/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -31,14 +31,12 @@ pub enum Event {
     Fetches { consumer: String, total: u64 },
 }
 
-/// A partition of one incarnation of a topic.
+/// A partition of one incarnation of a topic, which its topic id identifies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Partition {
-    /// The topic's name.
     pub topic: String,
-    /// The topic's id.
     pub id: Uuid,
-    /// The index.
+    /// The partition index.
     pub p: i32,
 }
 
@@ -53,7 +51,7 @@ impl std::fmt::Display for Partition {
 pub struct Batch {
     /// Where it was sent.
     pub partition: Partition,
-    /// One for each record.
+    /// The value of each record.
     pub values: Range<Value>,
     /// The acknowledged base offset; `None` if the outcome is unknown.
     pub o: Option<Offset>,
@@ -62,7 +60,7 @@ pub struct Batch {
 /// A request to move the log start.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Deletion {
-    /// The request names it without the id.
+    /// The request names only the topic, not its id.
     pub partition: Partition,
     /// A time before the request was sent.
     pub since: Time,
@@ -81,7 +79,7 @@ pub struct Confirmation {
     pub in_sync: usize,
 }
 
-/// A whole partition.
+/// The result of reading a whole partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Log {
     /// The leader named this id both before and after the read.
@@ -90,19 +88,19 @@ pub struct Log {
     pub is_final: bool,
     /// A time before the first request was sent.
     pub since: Time,
-    /// The leader's node.
+    /// The node that served the read.
     pub leader: i32,
-    /// Its epoch before the read.
+    /// The leader epoch before the read.
     pub epoch: i32,
     /// From the log start to the high watermark.
     pub offsets: Range<Offset>,
-    /// Every record.
+    /// The offset and value of every record.
     pub rows: Vec<(Offset, Value)>,
     /// Whether a fetch below the log start succeeded. Only final reads try it.
     pub serves_deleted: bool,
 }
 
-/// What must take effect during the faults.
+/// The operations that must take effect during the faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {

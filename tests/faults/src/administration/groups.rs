@@ -32,14 +32,14 @@ enum Action {
 pub(super) struct Operator {
     tools: Tools,
     deck: Deck<Action>,
-    /// The groups without members. One whose state is unknown is replaced by a new one, since a
+    /// The groups without members. A group whose state is unknown is replaced by a new one, since a
     /// late request could explain almost any of its offsets.
     idle: Vec<String>,
-    /// The coordinator that received the last change of each.
+    /// The coordinator that received each group's last change.
     changed_at: [Option<i32>; GROUPS],
     replaced: usize,
     live: Vec<String>,
-    /// Each reset commits an offset of its own.
+    /// Each reset commits a unique offset.
     next_offset: Offset,
 }
 

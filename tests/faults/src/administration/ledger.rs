@@ -4,12 +4,11 @@ use super::{Batch, Deletion, Event, Log, Partition};
 use crate::history::{Offset, Time, Value};
 use std::collections::BTreeMap;
 
-/// All events.
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
-    /// Those of one process are in its order.
+    /// The events of one process are in the order in which it recorded them.
     pub events: Vec<(Time, &'a Event)>,
-    /// By first value.
+    /// The batches by their first value.
     pub batches: BTreeMap<Value, (Time, &'a Batch)>,
     /// With the time at which each request ended.
     pub deletions: Vec<(Time, &'a Deletion)>,
@@ -20,7 +19,7 @@ pub struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// Adds an event. Those of one process must come in order.
+    /// Adds an event. The events of one process must be added in order.
     pub fn add(&mut self, t: Time, event: &'a Event) {
         self.events.push((t, event));
         match event {

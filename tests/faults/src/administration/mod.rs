@@ -49,7 +49,6 @@ pub const PURGED: &str = "faults-admin-purged";
 pub const EXPIRING: &str = "faults-admin-expiring";
 /// Is also deleted and created again.
 pub const RECREATED: &str = "faults-admin-recreated";
-/// All three.
 pub const TOPICS: [&str; 3] = [PURGED, EXPIRING, RECREATED];
 /// The partitions of a new topic.
 pub const PARTITIONS: i32 = 2;
@@ -82,19 +81,19 @@ fn notices(run: &Path) -> PathBuf {
     run.join("notices")
 }
 
-/// What the threads do. A further operation could hide a stall, for example by removing the stuck
-/// replica, so none starts while progress is checked.
+/// The mode of the threads. A further operation could hide a stall, for example by removing the
+/// stuck replica, so none starts while progress is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// They complete the operation that they have begun, and write to every partition.
+    /// The threads complete the operation that they have begun, and write to every partition.
     Writing,
-    /// They write and draw operations.
+    /// The threads write, and start random operations.
     Administering,
-    /// They do not write either.
+    /// The threads neither write nor start operations.
     Idle,
 }
 
-/// What the run shares with the threads.
+/// The state that the run shares with the threads.
 #[derive(Debug, Default)]
 pub struct Control {
     mode: AtomicU8,
@@ -122,7 +121,8 @@ impl Control {
     }
 }
 
-/// Deals each operation once in random order, then all of them again, so that a short run has all.
+/// Yields each operation once in random order and then reshuffles, so that even a short run has
+/// every operation.
 struct Deck<T: 'static> {
     all: &'static [T],
     left: Vec<T>,
@@ -143,23 +143,20 @@ impl<T: Copy> Deck<T> {
         }
     }
 
-    /// Usually deals a failed operation again. Not always, or it could block all others.
+    /// Usually schedules a failed operation again. Doing so always could block all others.
     fn retry(&mut self, operation: T, random: &mut StdRng) {
         self.left.extend(random.random_bool(0.7).then_some(operation));
     }
 }
 
-/// What the threads need to start.
+/// The parameters of the threads.
 pub struct Setup<'a> {
-    /// The run's directory.
     pub run: &'a Path,
-    /// All nodes.
     pub nodes: &'a [i32],
     /// The consumers of all libraries in use.
     pub consumers: &'a [Consumer],
     /// Records per second of the plain workload.
     pub rate: f64,
-    /// The run's seed.
     pub seed: u64,
 }
 
@@ -186,7 +183,7 @@ pub fn start(setup: &Setup<'_>, control: &Arc<Control>) -> Result<Vec<Worker>> {
     Ok(workers)
 }
 
-/// What each thread works with.
+/// The connections and other state that every thread has.
 struct Tools {
     journal: Journal,
     session: session::Session,
@@ -203,7 +200,7 @@ impl Tools {
         self.record(Event::Effect { operation })
     }
 
-    /// Notes a failed request, which is normal during a fault. Returns `None` then.
+    /// Records a failed request, which is normal during a fault, and returns `None` for it.
     fn tolerate<T>(&self, what: &str, result: Result<T>) -> Result<Option<T>> {
         if let Err(error) = &result {
             self.journal.write(crate::history::Op::Trouble { error: format!("{what}: {error:#}") })?;

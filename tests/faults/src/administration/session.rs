@@ -46,11 +46,11 @@ const DESCRIBE_CONFIGS: i16 = 4;
 pub struct Session {
     nodes: Vec<i32>,
     wires: HashMap<i32, Wire>,
-    /// A node that let a request time out gets none until this time.
+    /// For each node on which a request timed out, the time until which it gets no requests.
     avoided: HashMap<i32, Instant>,
 }
 
-/// An error unless all codes are 0.
+/// Fails unless all error codes are 0.
 pub(super) fn succeeded(codes: impl IntoIterator<Item = i16>) -> Result<()> {
     codes.into_iter().find(|code| *code != 0).map_or(Ok(()), |code| Err(anyhow!(explain(code))))
 }
@@ -61,7 +61,6 @@ impl Session {
         Self { nodes: nodes.to_vec(), wires: HashMap::new(), avoided: HashMap::new() }
     }
 
-    /// All nodes.
     pub fn nodes(&self) -> &[i32] {
         &self.nodes
     }
@@ -107,7 +106,7 @@ impl Session {
         self.any(|wire, deadline| describe(wire, topic, deadline))
     }
 
-    /// A partition as `node` sees it. An error if the topic has another id there.
+    /// A partition as `node` sees it. Fails if the topic has another id there.
     pub(super) fn describe_at(&mut self, node: i32, partition: &Partition) -> Result<MetadataResponsePartition> {
         let topic = self.at(node, |wire, deadline| describe(wire, &partition.topic, deadline))?;
         ensure!(topic.topic_id == partition.id, "node {node} has another topic id");
@@ -151,7 +150,7 @@ impl Session {
         self.any(|wire, deadline| wire.create_topic(topic, &replicas, deadline))
     }
 
-    /// All nodes, which take turns as the preferred leader.
+    /// All nodes, in an order that spreads the preferred leaders evenly.
     pub fn all_replicas(&self, p: i32) -> Vec<i32> {
         let mut replicas = self.nodes.clone();
         replicas.rotate_left(p.unsigned_abs() as usize % self.nodes.len());
@@ -198,7 +197,7 @@ impl Session {
             .collect())
     }
 
-    /// Elects the preferred leader. An error if it leads already.
+    /// Elects the preferred leader. Fails if it leads already.
     pub(super) fn elect(&mut self, topic: &str, p: i32) -> Result<()> {
         let topic_partitions = Some(vec![TopicPartitions { topic: topic.into(), partitions: vec![p] }]);
         let request = ElectLeadersRequest { election_type: 0, topic_partitions, timeout_ms: TIMEOUT_MS };

@@ -193,7 +193,7 @@ impl Operator {
         Ok((offsets, batches.iter().map(|batch| batch.0).collect()))
     }
 
-    /// Reads the partition first, so that the checkers see every record before it goes.
+    /// Reads the partition first, so that the checkers see every record before it is deleted.
     fn delete_records(&mut self, described: &MetadataResponsePartition) -> Result<()> {
         let (offsets, bases) = self.read(described)?;
         // An offset in the last batch is above the log end of a replica that is away.

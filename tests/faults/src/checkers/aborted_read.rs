@@ -29,11 +29,11 @@ pub fn check<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
 
     #[test]
     fn an_aborted_value_must_stay_hidden_from_consumers_and_scans() {
-        let aborted = || Story::default().begin(&[1]).decide(false).done();
+        let aborted = || HistoryBuilder::default().begin(&[1]).decide(false).done();
         aborted().scan(0, &[]).is_clean();
         aborted().observe(&[1]).scan(0, &[]).has(&["aborted-read"]);
         aborted().scan(0, &[1]).has(&["aborted-read"]);
@@ -41,12 +41,12 @@ mod tests {
 
     #[test]
     fn abandoned_and_unwritten_values_must_stay_hidden() {
-        Story::default().begin(&[1]).scan(0, &[1]).has(&["aborted-read"]);
-        Story::default().scan_key(0, &[Some(1)]).has(&["aborted-read"]);
+        HistoryBuilder::default().begin(&[1]).scan(0, &[1]).has(&["aborted-read"]);
+        HistoryBuilder::default().scan_key(0, &[Some(1)]).has(&["aborted-read"]);
     }
 
     #[test]
     fn a_commit_without_a_response_may_be_visible() {
-        Story::default().begin(&[1]).decide(true).observe(&[1]).scan(0, &[1]).is_clean();
+        HistoryBuilder::default().begin(&[1]).decide(true).observe(&[1]).scan(0, &[1]).is_clean();
     }
 }

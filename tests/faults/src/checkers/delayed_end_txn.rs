@@ -21,7 +21,7 @@ pub fn may_explain(ledger: &Ledger<'_>, begin: Action<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::*;
     use crate::exactly_once::{COMPACTED, Event, TRANSACTIONS};
     use crate::history::Op;
@@ -30,26 +30,26 @@ mod tests {
         Event::EndTxnResent { topic: topic.to_owned() }
     }
 
-    fn torn(story: Story) -> Story {
-        story.begin(&[1, 2]).decide(true).done().scan(0, &[2])
+    fn torn(builder: HistoryBuilder) -> HistoryBuilder {
+        builder.begin(&[1, 2]).decide(true).done().scan(0, &[2])
     }
 
     #[test]
     fn an_anomaly_after_a_repeated_request_is_reported_separately() {
-        torn(Story::default().event(resent(TRANSACTIONS))).has(&[NAME]);
+        torn(HistoryBuilder::default().event(resent(TRANSACTIONS))).has(&[NAME]);
     }
 
     #[test]
     fn a_repeated_request_alone_is_no_anomaly() {
-        Story::default().event(resent(TRANSACTIONS)).begin(&[1]).decide(true).done().scan(0, &[1]).is_clean();
+        HistoryBuilder::default().event(resent(TRANSACTIONS)).begin(&[1]).decide(true).done().scan(0, &[1]).is_clean();
     }
 
     #[test]
     fn a_later_old_or_unrelated_request_explains_nothing() {
-        torn(Story::default()).event(resent(TRANSACTIONS)).has(&["torn-txn"]);
-        torn(Story::default().event(resent(COMPACTED))).has(&["torn-txn"]);
-        torn(Story::default().by("other", Op::ExactlyOnce(resent(TRANSACTIONS)))).has(&["torn-txn"]);
-        let mut old = Story::default().event(resent(TRANSACTIONS));
+        torn(HistoryBuilder::default()).event(resent(TRANSACTIONS)).has(&["torn-txn"]);
+        torn(HistoryBuilder::default().event(resent(COMPACTED))).has(&["torn-txn"]);
+        torn(HistoryBuilder::default().by("other", Op::ExactlyOnce(resent(TRANSACTIONS)))).has(&["torn-txn"]);
+        let mut old = HistoryBuilder::default().event(resent(TRANSACTIONS));
         old.t += DELAY_MAX;
         torn(old).has(&["torn-txn"]);
     }

@@ -16,15 +16,15 @@ pub fn check<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
 
     #[test]
     fn a_read_before_the_commit_request_is_dirty() {
-        Story::default().begin(&[1]).observe(&[1]).decide(true).done().scan(0, &[1]).has(&["dirty-read"]);
+        HistoryBuilder::default().begin(&[1]).observe(&[1]).decide(true).done().scan(0, &[1]).has(&["dirty-read"]);
     }
 
     #[test]
     fn a_read_may_overtake_the_commit_response() {
-        Story::default().begin(&[1]).decide(true).observe(&[1]).done().scan(0, &[1]).is_clean();
+        HistoryBuilder::default().begin(&[1]).decide(true).observe(&[1]).done().scan(0, &[1]).is_clean();
     }
 }

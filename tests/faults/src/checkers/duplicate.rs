@@ -46,24 +46,24 @@ fn producers(facts: &Facts<'_>, one: (i32, Offset), other: (i32, Offset)) -> Str
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
 
     #[test]
     fn a_value_is_read_twice() {
-        let story = Story::default().written(1, 0).read(0, &[(0, 1), (1, 1)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().written(1, 0).read(0, &[(0, 1), (1, 1)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn an_unknown_value_may_not_be_there_twice_either() {
-        let story = Story::default().send(1).unknown(1).read(0, &[(0, 1), (1, 1)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().send(1).unknown(1).read(0, &[(0, 1), (1, 1)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn the_same_place_read_again_is_no_duplicate() {
-        let story = Story::default().written(1, 0).poll(&[(0, 1)]).read(0, &[(0, 1)]).read(1, &[(0, 1)]);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().written(1, 0).poll(&[(0, 1)]).read(0, &[(0, 1)]).read(1, &[(0, 1)]);
+        assert!(builder.found(check).is_empty());
     }
 }

@@ -8,7 +8,7 @@
 use crate::facts::Facts;
 use crate::history::Time;
 
-/// Reads that show less than an acknowledged commit, with nothing that could explain it.
+/// Reports each read below an acknowledged commit that no other commit explains.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut found = Vec::new();
     for read in &facts.committed {
@@ -34,36 +34,36 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::Outcome;
 
     #[test]
     fn a_commit_goes_back() {
-        let story = Story::default().commit(5, Outcome::Ok, 1).commit(9, Outcome::Ok, 1).committed(5);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().commit(5, Outcome::Ok, 1).commit(9, Outcome::Ok, 1).committed(5);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn a_commit_is_gone() {
-        assert_eq!(Story::default().commit(5, Outcome::Ok, 1).committed(-1).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().commit(5, Outcome::Ok, 1).committed(-1).found(check).len(), 1);
     }
 
     #[test]
     fn a_commit_of_unknown_outcome_may_come_late() {
-        let story = Story::default().commit(5, Outcome::Unknown, 1).commit(9, Outcome::Ok, 1).committed(5);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().commit(5, Outcome::Unknown, 1).commit(9, Outcome::Ok, 1).committed(5);
+        assert!(builder.found(check).is_empty());
     }
 
     #[test]
     fn of_two_commits_at_once_either_may_be_the_last() {
-        let story = Story::default().commit(9, Outcome::Ok, 1).commit(5, Outcome::Ok, 2).committed(5);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().commit(9, Outcome::Ok, 1).commit(5, Outcome::Ok, 2).committed(5);
+        assert!(builder.found(check).is_empty());
     }
 
     #[test]
     fn a_later_commit_may_lower_the_offset() {
-        let story = Story::default().commit(9, Outcome::Ok, 1).commit(5, Outcome::Ok, 1).committed(5);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().commit(9, Outcome::Ok, 1).commit(5, Outcome::Ok, 1).committed(5);
+        assert!(builder.found(check).is_empty());
     }
 }

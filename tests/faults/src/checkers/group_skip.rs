@@ -22,9 +22,9 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut found = Vec::new();
     for ((group, p), (to, t)) in committed {
         let none = HashSet::new();
-        let got = delivered.get(&(group, p)).unwrap_or(&none);
+        let received = delivered.get(&(group, p)).unwrap_or(&none);
         let records = held.get(&p).unwrap_or(&none);
-        let mut missing: Vec<Offset> = records.iter().copied().filter(|o| *o < to && !got.contains(o)).collect();
+        let mut missing: Vec<Offset> = records.iter().copied().filter(|o| *o < to && !received.contains(o)).collect();
         missing.sort_unstable();
         if let Some(first) = missing.first() {
             let count = missing.len();
@@ -36,31 +36,34 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::Outcome;
 
     #[test]
     fn a_record_below_the_commit_was_delivered_to_nobody() {
-        let story = Story::default().written(1, 0).written(2, 1).deliver("a", &[(1, 2)]).commit(2, Outcome::Ok, 1);
-        assert_eq!(story.found(check).len(), 1);
+        let builder =
+            HistoryBuilder::default().written(1, 0).written(2, 1).deliver("a", &[(1, 2)]).commit(2, Outcome::Ok, 1);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn members_share_the_records() {
-        let story = Story::default().written(1, 0).written(2, 1).deliver("a", &[(0, 1)]).deliver("b", &[(1, 2)]);
-        assert!(story.commit(2, Outcome::Ok, 1).found(check).is_empty());
+        let builder =
+            HistoryBuilder::default().written(1, 0).written(2, 1).deliver("a", &[(0, 1)]).deliver("b", &[(1, 2)]);
+        assert!(builder.commit(2, Outcome::Ok, 1).found(check).is_empty());
     }
 
     #[test]
     fn a_commit_of_unknown_outcome_claims_nothing() {
-        let story = Story::default().written(1, 0).commit(1, Outcome::Unknown, 1);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().written(1, 0).commit(1, Outcome::Unknown, 1);
+        assert!(builder.found(check).is_empty());
     }
 
     #[test]
     fn what_was_not_committed_yet_may_be_missing() {
-        let story = Story::default().written(1, 0).written(2, 1).deliver("a", &[(0, 1)]).commit(1, Outcome::Ok, 1);
-        assert!(story.found(check).is_empty());
+        let builder =
+            HistoryBuilder::default().written(1, 0).written(2, 1).deliver("a", &[(0, 1)]).commit(1, Outcome::Ok, 1);
+        assert!(builder.found(check).is_empty());
     }
 }

@@ -28,22 +28,22 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
 
     #[test]
     fn an_ack_and_a_poll_disagree() {
-        assert_eq!(Story::default().written(1, 0).send(2).poll(&[(0, 2)]).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, 0).send(2).poll(&[(0, 2)]).found(check).len(), 1);
     }
 
     #[test]
     fn two_reads_disagree() {
-        let story = Story::default().send(1).send(2).read(0, &[(0, 1)]).read(1, &[(0, 2)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().send(1).send(2).read(0, &[(0, 1)]).read(1, &[(0, 2)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn two_acks_disagree() {
-        assert_eq!(Story::default().written(1, 0).written(2, 0).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, 0).written(2, 0).found(check).len(), 1);
     }
 }

@@ -10,12 +10,12 @@ use crate::facts::Facts;
 use crate::history::{Value, shown};
 use std::collections::BTreeMap;
 
-/// Keys with an outdated value.
+/// Reports the keys that have an outdated value.
 pub fn revived<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
     wrong_keys(facts, Option::is_some)
 }
 
-/// Keys that should have a value.
+/// Reports the keys that lack their value.
 pub fn lost<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
     wrong_keys(facts, Option::is_none)
 }
@@ -44,11 +44,11 @@ fn wrong_keys<'a>(facts: &Facts<'a>, is_selected: fn(&Option<Value>) -> bool) ->
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use crate::exactly_once::COMPACTED;
 
-    fn written() -> Story {
-        Story::default().put(Some(1)).done()
+    fn written() -> HistoryBuilder {
+        HistoryBuilder::default().put(Some(1)).done()
     }
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn only_an_unacknowledged_write_without_a_transaction_may_arrive_late() {
         let late = |transactional| {
-            let unknown = Story::default().write(COMPACTED, transactional, &[Some(1)]).decide(true);
+            let unknown = HistoryBuilder::default().write(COMPACTED, transactional, &[Some(1)]).decide(true);
             unknown.put(None).done().scan_key(0, &[Some(1)])
         };
         late(false).is_clean();

@@ -18,28 +18,28 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::{Op, Outcome};
 
-    fn story(outcome: Outcome, names: &[&str]) -> Vec<String> {
+    fn builder(outcome: Outcome, names: &[&str]) -> Vec<String> {
         let names = names.iter().map(|n| (*n).to_owned()).collect();
-        let made = Op::CreateTopic { name: "t".to_owned(), since: 0, outcome };
-        Story::default().by("topics", made).by("faults", Op::Topics { names }).found(check)
+        let creation = Op::CreateTopic { name: "t".to_owned(), since: 0, outcome };
+        HistoryBuilder::default().by("topics", creation).by("faults", Op::Topics { names }).found(check)
     }
 
     #[test]
     fn an_acknowledged_topic_is_gone() {
-        assert_eq!(story(Outcome::Ok, &["u"]).len(), 1);
+        assert_eq!(builder(Outcome::Ok, &["u"]).len(), 1);
     }
 
     #[test]
     fn a_listed_topic_is_not_lost() {
-        assert!(story(Outcome::Ok, &["t"]).is_empty());
+        assert!(builder(Outcome::Ok, &["t"]).is_empty());
     }
 
     #[test]
     fn a_topic_whose_creation_has_an_unknown_outcome_may_be_missing() {
-        assert!(story(Outcome::Unknown, &[]).is_empty());
+        assert!(builder(Outcome::Unknown, &[]).is_empty());
     }
 }

@@ -42,10 +42,10 @@ fn skipped<'a>(ledger: &Ledger<'a>) -> Vec<Finding<'a>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
 
-    fn requested() -> Story {
-        Story::default().begin(&[1, 2]).decide(true)
+    fn requested() -> HistoryBuilder {
+        HistoryBuilder::default().begin(&[1, 2]).decide(true)
     }
 
     #[test]

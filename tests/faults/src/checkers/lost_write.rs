@@ -32,28 +32,28 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
 
     #[test]
     fn an_acknowledged_value_at_the_end_is_gone() {
-        let story = Story::default().written(1, 0).written(2, 1).read(0, &[(0, 1)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().written(1, 0).written(2, 1).read(0, &[(0, 1)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn an_acknowledged_value_that_later_offsets_skip_is_lost() {
-        let story = Story::default().written(1, 0).written(2, 1).written(3, 2).read(0, &[(0, 1), (2, 3)]);
-        assert!(story.found(check)[0].contains("jumps over"));
+        let builder = HistoryBuilder::default().written(1, 0).written(2, 1).written(3, 2).read(0, &[(0, 1), (2, 3)]);
+        assert!(builder.found(check)[0].contains("jumps over"));
     }
 
     #[test]
     fn a_value_acknowledged_without_an_offset_must_be_in_the_log() {
-        assert_eq!(Story::default().written(1, -1).read(0, &[]).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, -1).read(0, &[]).found(check).len(), 1);
     }
 
     #[test]
     fn nothing_is_lost_in_a_history_without_a_final_read() {
-        assert!(Story::default().written(1, 0).found(check).is_empty());
+        assert!(HistoryBuilder::default().written(1, 0).found(check).is_empty());
     }
 }

@@ -9,6 +9,8 @@ mod administration;
 mod delayed_end_txn;
 mod dirty_read;
 mod duplicate;
+#[cfg(test)]
+mod exactly_once_testing;
 mod group_commit_lost;
 mod group_skip;
 mod inconsistent_offset;
@@ -25,8 +27,6 @@ mod queue;
 mod reorder;
 mod replica_divergence;
 mod schema;
-#[cfg(test)]
-mod stories;
 mod stuck;
 mod stuck_txn;
 mod torn_txn;
@@ -43,7 +43,7 @@ pub struct Anomaly {
     pub name: &'static str,
     /// Its approximate time: that of an operation which it contradicts.
     pub t: Time,
-    /// What is wrong.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -95,7 +95,7 @@ const GENERAL: &[(&str, Checker)] = &[
     ("schema-returned", schema::returned),
 ];
 
-/// What a checker of transaction outcomes found.
+/// An anomaly in the outcome of a transaction.
 struct Finding<'a> {
     t: Time,
     what: String,
@@ -151,7 +151,7 @@ pub fn all(facts: &Facts<'_>) -> Vec<Anomaly> {
 }
 
 #[cfg(test)]
-pub mod hand_made {
+pub mod testing {
     //! Builds small histories for the tests of the checkers.
 
     use super::*;
@@ -160,14 +160,14 @@ pub mod hand_made {
     /// Time from one line to the next.
     const STEP: Time = 10;
 
-    /// A history that grows line by line.
+    /// Builds a history line by line.
     #[derive(Default)]
-    pub struct Story {
+    pub struct HistoryBuilder {
         pub history: History,
         pub t: Time,
     }
 
-    impl Story {
+    impl HistoryBuilder {
         /// Appends `op` to the history of `who` as the next event.
         pub fn by(mut self, who: &str, op: Op) -> Self {
             self.t += STEP;
@@ -191,7 +191,7 @@ pub mod hand_made {
             self.by("producer", Op::Unknown { v, error: "timed out".to_owned() })
         }
 
-        /// Sent, and acknowledged there.
+        /// Sends the value `v`, which is acknowledged at offset `o`.
         pub fn written(self, v: Value, o: Offset) -> Self {
             self.send(v).ack(v, o)
         }
@@ -233,7 +233,7 @@ pub mod hand_made {
 
     #[test]
     fn a_clean_history_is_clean_for_every_checker() {
-        Story::default()
+        HistoryBuilder::default()
             .written(1, 0)
             .written(2, 1)
             .poll(&[(0, 1)])
@@ -248,7 +248,7 @@ pub mod hand_made {
 
     #[test]
     fn an_unknown_value_may_be_there_once_or_never() {
-        let begun = || Story::default().written(1, 0).send(2).unknown(2).send(3);
+        let begun = || HistoryBuilder::default().written(1, 0).send(2).unknown(2).send(3);
         begun().ack(3, 1).read(0, &[(0, 1), (1, 3)]).is_clean();
         begun().ack(3, 2).poll(&[(0, 1), (1, 2), (2, 3)]).read(0, &[(0, 1), (1, 2), (2, 3)]).is_clean();
         begun().ack(3, 1).read(0, &[(0, 1), (1, 3), (2, 2)]).is_clean();
@@ -256,7 +256,7 @@ pub mod hand_made {
 
     #[test]
     fn a_send_without_any_outcome_is_unknown() {
-        Story::default().send(1).written(2, 0).read(0, &[(0, 2)]).is_clean();
-        Story::default().send(1).written(2, 1).read(0, &[(0, 1), (1, 2)]).is_clean();
+        HistoryBuilder::default().send(1).written(2, 0).read(0, &[(0, 2)]).is_clean();
+        HistoryBuilder::default().send(1).written(2, 1).read(0, &[(0, 1), (1, 2)]).is_clean();
     }
 }

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 const OUT_OF_PLACE: &[&str] =
     &["_AUTO_OFFSET_RESET", "OFFSET_OUT_OF_RANGE", "_LOG_TRUNCATION", "LogTruncation", "NoOffsetForPartition"];
 
-/// Per reader and partition.
+/// Checks each reader and partition separately.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut last: HashMap<(&str, i32), Offset> = HashMap::new();
     let mut found = Vec::new();
@@ -33,30 +33,35 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::Op;
 
     #[test]
     fn a_reader_goes_back() {
-        let story = Story::default().written(1, 0).written(2, 1).poll(&[(0, 1), (1, 2)]).poll(&[(0, 1)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().written(1, 0).written(2, 1).poll(&[(0, 1), (1, 2)]).poll(&[(0, 1)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn a_reader_gets_a_record_twice_in_one_poll() {
-        assert_eq!(Story::default().written(1, 0).poll(&[(0, 1), (0, 1)]).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, 0).poll(&[(0, 1), (0, 1)]).found(check).len(), 1);
     }
 
     #[test]
     fn a_reader_is_told_that_its_place_is_gone() {
-        let told = Op::Trouble { error: "_AUTO_OFFSET_RESET 0: out of range".to_owned() };
-        assert_eq!(Story::default().written(1, 0).poll(&[(0, 1)]).by("consumer", told).found(check).len(), 1);
+        let reported = Op::Trouble { error: "_AUTO_OFFSET_RESET 0: out of range".to_owned() };
+        assert_eq!(
+            HistoryBuilder::default().written(1, 0).poll(&[(0, 1)]).by("consumer", reported).found(check).len(),
+            1
+        );
     }
 
     #[test]
     fn other_client_errors_are_not_anomalies() {
-        let told = Op::Trouble { error: "_TRANSPORT: connection refused".to_owned() };
-        assert!(Story::default().written(1, 0).poll(&[(0, 1)]).by("consumer", told).found(check).is_empty());
+        let reported = Op::Trouble { error: "_TRANSPORT: connection refused".to_owned() };
+        assert!(
+            HistoryBuilder::default().written(1, 0).poll(&[(0, 1)]).by("consumer", reported).found(check).is_empty()
+        );
     }
 }

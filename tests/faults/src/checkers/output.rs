@@ -8,12 +8,12 @@ use crate::history::{Value, shown};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Values with more copies in the output.
+/// Reports the values that the output has more often than the input.
 pub fn duplicate<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
     differing(facts, Ordering::Greater)
 }
 
-/// Values with fewer copies in the output.
+/// Reports the values that the output has less often than the input.
 pub fn lost<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
     differing(facts, Ordering::Less)
 }
@@ -42,12 +42,13 @@ fn differing<'a>(facts: &Facts<'a>, difference: Ordering) -> Vec<Finding<'a>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
-    use super::super::stories::scan;
+    use super::super::exactly_once_testing::scan;
+    use super::super::testing::HistoryBuilder;
     use crate::exactly_once::{Event, output_of};
 
-    fn output(values: &[i64]) -> Story {
-        let input = Story::default().written(1, 0).written(2, 1).read(0, &[(0, 1), (1, 2)]).read(1, &[(0, 1), (1, 2)]);
+    fn output(values: &[i64]) -> HistoryBuilder {
+        let input =
+            HistoryBuilder::default().written(1, 0).written(2, 1).read(0, &[(0, 1), (1, 2)]).read(1, &[(0, 1), (1, 2)]);
         let exact = input.event(Event::Scan(scan(&output_of("java"), 0, &[1, 2])));
         exact.event(Event::Scan(scan(&output_of("librdkafka"), 0, values)))
     }

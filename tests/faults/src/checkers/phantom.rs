@@ -25,18 +25,18 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::Op;
 
     #[test]
     fn reading_a_value_that_no_client_sent_is_a_phantom() {
-        assert_eq!(Story::default().written(1, 0).poll(&[(0, 1), (1, 9)]).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, 0).poll(&[(0, 1), (1, 9)]).found(check).len(), 1);
     }
 
     #[test]
     fn a_value_that_was_never_sent_is_read() {
         let failed = Op::Fail { v: 1, error: "queue full".to_owned() };
-        assert_eq!(Story::default().send(1).by("producer", failed).poll(&[(0, 1)]).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().send(1).by("producer", failed).poll(&[(0, 1)]).found(check).len(), 1);
     }
 }

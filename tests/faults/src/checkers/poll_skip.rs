@@ -4,7 +4,7 @@ use crate::facts::Facts;
 use crate::history::{Offset, Time};
 use std::collections::HashMap;
 
-/// Per reader and partition, from offset 0: readers begin there.
+/// Checks each reader and partition separately. Every reader begins at offset 0.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let held = facts.held();
     let mut next: HashMap<(&str, i32), Offset> = HashMap::new();
@@ -28,23 +28,24 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
 
     #[test]
     fn a_reader_jumps_over_an_acknowledged_record() {
-        let story = Story::default().written(1, 0).written(2, 1).written(3, 2).poll(&[(0, 1)]).poll(&[(2, 3)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder =
+            HistoryBuilder::default().written(1, 0).written(2, 1).written(3, 2).poll(&[(0, 1)]).poll(&[(2, 3)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn a_reader_misses_the_first() {
-        assert_eq!(Story::default().written(1, 0).written(2, 1).poll(&[(1, 2)]).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, 0).written(2, 1).poll(&[(1, 2)]).found(check).len(), 1);
     }
 
     #[test]
     fn offsets_without_record_may_be_jumped_over() {
-        let story = Story::default().written(1, 0).written(3, 2).poll(&[(0, 1), (2, 3)]);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().written(1, 0).written(3, 2).poll(&[(0, 1), (2, 3)]);
+        assert!(builder.found(check).is_empty());
     }
 }

@@ -43,30 +43,30 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::Op;
 
     #[test]
     fn a_later_send_is_at_a_lower_offset() {
-        assert_eq!(Story::default().written(1, 5).written(2, 4).found(check).len(), 1);
+        assert_eq!(HistoryBuilder::default().written(1, 5).written(2, 4).found(check).len(), 1);
     }
 
     #[test]
     fn an_ack_without_an_offset_takes_it_from_the_final_read() {
-        let story = Story::default().written(1, -1).written(2, 0).read(0, &[(0, 2), (1, 1)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().written(1, -1).written(2, 0).read(0, &[(0, 2), (1, 1)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn two_producers_have_no_order() {
-        let story = Story::default().written(1, 1).by("other", Op::Send { p: 0, v: 2 });
-        assert!(story.by("other", Op::Ack { v: 2, p: 0, o: 0 }).found(check).is_empty());
+        let builder = HistoryBuilder::default().written(1, 1).by("other", Op::Send { p: 0, v: 2 });
+        assert!(builder.by("other", Op::Ack { v: 2, p: 0, o: 0 }).found(check).is_empty());
     }
 
     #[test]
     fn an_unknown_value_has_no_order() {
-        let story = Story::default().send(1).unknown(1).written(2, 0).read(0, &[(0, 2), (1, 1)]);
-        assert!(story.found(check).is_empty());
+        let builder = HistoryBuilder::default().send(1).unknown(1).written(2, 0).read(0, &[(0, 2), (1, 1)]);
+        assert!(builder.found(check).is_empty());
     }
 }

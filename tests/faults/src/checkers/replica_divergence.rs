@@ -49,32 +49,32 @@ fn diverged_scans(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
 
     #[test]
     fn replicas_must_agree_on_a_commit_without_a_response() {
-        let visible = || Story::default().begin(&[1]).decide(true).scan(0, &[1]);
+        let visible = || HistoryBuilder::default().begin(&[1]).decide(true).scan(0, &[1]);
         visible().scan(1, &[1]).is_clean();
         visible().scan(1, &[]).has(&["replica-divergence"]);
     }
 
     #[test]
     fn compacted_replicas_may_differ_in_rows_but_not_in_key_maps() {
-        let uncompacted = || Story::default().put(Some(1)).put(Some(2)).scan_key(0, &[Some(1), Some(2)]);
+        let uncompacted = || HistoryBuilder::default().put(Some(1)).put(Some(2)).scan_key(0, &[Some(1), Some(2)]);
         uncompacted().scan_key(1, &[Some(2)]).is_clean();
         uncompacted().scan_key(1, &[Some(1)]).has(&["replica-divergence"]);
     }
 
     #[test]
     fn another_leader_has_less() {
-        let story = Story::default().send(1).send(2).read(0, &[(0, 1), (1, 2)]).read(1, &[(0, 1)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().send(1).send(2).read(0, &[(0, 1), (1, 2)]).read(1, &[(0, 1)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 
     #[test]
     fn another_leader_has_something_else() {
-        let story = Story::default().send(1).send(2).read(0, &[(0, 1)]).read(1, &[(0, 2)]);
-        assert_eq!(story.found(check).len(), 1);
+        let builder = HistoryBuilder::default().send(1).send(2).read(0, &[(0, 1)]).read(1, &[(0, 2)]);
+        assert_eq!(builder.found(check).len(), 1);
     }
 }

@@ -28,14 +28,14 @@ fn never_acknowledged(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use super::check;
     use crate::history::{Op, Phase};
 
     fn awaited(reached: bool) -> Vec<String> {
         let op =
             Op::Awaited { what: "leaders".to_owned(), since: 0, reached, detail: "partition 0 has none".to_owned() };
-        Story::default().by("faults", op).found(check)
+        HistoryBuilder::default().by("faults", op).found(check)
     }
 
     #[test]
@@ -45,8 +45,9 @@ mod tests {
 
     #[test]
     fn a_producer_that_never_reaches_one_partition_again_is_an_anomaly() {
-        let healed =
-            || Story::default().written(1, 0).by("faults", Op::Phase { name: Phase::Settle }).send(2).unknown(2);
+        let healed = || {
+            HistoryBuilder::default().written(1, 0).by("faults", Op::Phase { name: Phase::Settle }).send(2).unknown(2)
+        };
         let elsewhere = healed().by("producer", Op::Send { p: 1, v: 3 }).by("producer", Op::Ack { v: 3, p: 1, o: 0 });
         assert_eq!(elsewhere.found(check), ["producer has no acknowledgement of partition 0 after healing"]);
         assert!(healed().written(3, 1).found(check).is_empty());

@@ -14,20 +14,20 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
-    use super::super::stories::scan;
+    use super::super::exactly_once_testing::scan;
+    use super::super::testing::HistoryBuilder;
     use crate::exactly_once::{Event, Scan, TRANSACTIONS};
 
     #[test]
     fn commits_behind_a_stuck_transaction_are_not_also_reported_as_lost() {
-        let story = || Story::default().begin(&[1]).begin(&[2]).decide(true).done();
-        story().event(Event::Scan(Scan { stable: 1, ..scan(TRANSACTIONS, 0, &[]) })).has(&["stuck-txn"]);
-        story().scan(0, &[2]).is_clean();
+        let builder = || HistoryBuilder::default().begin(&[1]).begin(&[2]).decide(true).done();
+        builder().event(Event::Scan(Scan { stable: 1, ..scan(TRANSACTIONS, 0, &[]) })).has(&["stuck-txn"]);
+        builder().scan(0, &[2]).is_clean();
     }
 
     #[test]
     fn coordinators_must_finish_every_transaction() {
-        let listed = |transactions| Story::default().event(Event::Unfinished { transactions });
+        let listed = |transactions| HistoryBuilder::default().event(Event::Unfinished { transactions });
         listed(vec!["a is PrepareCommit".to_owned()]).has(&["stuck-txn"]);
         listed(Vec::new()).is_clean();
     }

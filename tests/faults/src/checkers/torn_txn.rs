@@ -18,12 +18,12 @@ pub fn check<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
-    use super::super::stories::scan;
+    use super::super::exactly_once_testing::scan;
+    use super::super::testing::HistoryBuilder;
     use crate::exactly_once::{Event, Scan, TRANSACTIONS};
 
-    fn requested() -> Story {
-        Story::default().begin(&[1, 3]).decide(true)
+    fn requested() -> HistoryBuilder {
+        HistoryBuilder::default().begin(&[1, 3]).decide(true)
     }
 
     #[test]

@@ -11,24 +11,24 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::Story;
+    use super::super::testing::HistoryBuilder;
     use crate::faults::Account;
     use crate::history::Op;
 
     #[test]
     fn a_record_must_be_readable_saved_or_both_damaged_and_reported() {
         let lost = || Account { acknowledged: vec![(5, 7)], ..Account::default() };
-        let story = |account| Story::default().by("faults", Op::Account(account));
-        story(Account { readable: [(5, 7)].into(), ..lost() }).has(&[]);
-        story(Account { saved: [(5, 7)].into(), ..lost() }).has(&[]);
-        story(Account { damaged: 5..6, reported: [5].into(), ..lost() }).has(&[]);
+        let builder = |account| HistoryBuilder::default().by("faults", Op::Account(account));
+        builder(Account { readable: [(5, 7)].into(), ..lost() }).has(&[]);
+        builder(Account { saved: [(5, 7)].into(), ..lost() }).has(&[]);
+        builder(Account { damaged: 5..6, reported: [5].into(), ..lost() }).has(&[]);
         for account in [
             lost(),
             Account { readable: [(5, 8), (6, 7)].into(), ..lost() },
             Account { damaged: 5..6, ..lost() },
             Account { damaged: 0..5, reported: [5].into(), ..lost() },
         ] {
-            story(account).has(&["unaccounted-record"]);
+            builder(account).has(&["unaccounted-record"]);
         }
     }
 }

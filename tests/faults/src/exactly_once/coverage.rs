@@ -60,13 +60,13 @@ fn removed(ledger: &Ledger<'_>) -> (usize, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::hand_made::Story;
+    use crate::checkers::testing::HistoryBuilder;
     use crate::exactly_once::Event;
     use crate::history::Op;
     use crate::report::{Verdict, judge};
 
     /// Whether the verdict on a run of this workload names this reason.
-    fn lacks(story: Story, workload: Workload, what: &str) -> bool {
+    fn lacks(story: HistoryBuilder, workload: Workload, what: &str) -> bool {
         let mut history = story.history;
         history.header.workloads = vec![workload];
         history.header.clients = vec!["librdkafka".to_owned()];
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_run_needs_an_acknowledged_commit_during_the_faults() {
-        let requested = || Story::default().begin(&[1]).decide(true);
+        let requested = || HistoryBuilder::default().begin(&[1]).decide(true);
         let healed = requested().by("faults", Op::Phase { name: Phase::Settle });
         assert!(lacks(requested(), Workload::Transactions, "no commits"));
         assert!(lacks(healed.done(), Workload::Transactions, "no commits"));
@@ -86,13 +86,13 @@ mod tests {
     #[test]
     fn a_pipeline_needs_a_commit() {
         let copied = Event::Copied { topic: output_of("librdkafka"), member: "a".to_owned() };
-        assert!(lacks(Story::default(), Workload::Pipeline, "no commits"));
-        assert!(!lacks(Story::default().event(copied), Workload::Pipeline, "no commits"));
+        assert!(lacks(HistoryBuilder::default(), Workload::Pipeline, "no commits"));
+        assert!(!lacks(HistoryBuilder::default().event(copied), Workload::Pipeline, "no commits"));
     }
 
     #[test]
     fn compaction_must_remove_a_value_and_a_tombstone() {
-        let left = |versions| Story::default().put(Some(1)).done().put(None).done().scan_key(0, versions);
+        let left = |versions| HistoryBuilder::default().put(Some(1)).done().put(None).done().scan_key(0, versions);
         assert!(lacks(left(&[Some(1), None]), Workload::Compaction, "no values removed"));
         assert!(!lacks(left(&[None]), Workload::Compaction, "no values removed"));
         assert!(lacks(left(&[None]), Workload::Compaction, "no expired"));

@@ -11,7 +11,7 @@ pub type Record = (i32, Key, Option<Value>);
 /// A record as read: offset, key, and value unless it is a tombstone.
 pub type Row = (Offset, Key, Option<Value>);
 
-/// What happened.
+/// One event of these workloads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -38,9 +38,9 @@ pub enum Event {
 /// A whole partition, read with `read_committed` after all writers ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
-    /// 0 with all nodes, the node that was down, or one more after a restore.
+    /// 0 for the pass with all nodes. Pass `n` runs while the `n`th node is down, and the
+    /// pass after a restore comes last.
     pub pass: u32,
-    /// The topic.
     pub topic: String,
     /// The partition.
     pub p: i32,

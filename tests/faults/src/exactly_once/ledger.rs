@@ -13,11 +13,8 @@ pub struct Write<'a> {
     pub t: Time,
     /// The client process.
     pub by: &'a str,
-    /// The topic.
     pub topic: &'a str,
-    /// Whether it is a transaction.
     pub transactional: bool,
-    /// What it wrote.
     pub records: &'a [Record],
     /// When the writer decided to commit. Without that decision it must never be visible.
     pub commit_requested: Option<Time>,
@@ -43,38 +40,33 @@ impl Write<'_> {
     }
 }
 
-/// When and where a client did something.
+/// The time, client and topic of an event.
 #[derive(Debug, Clone, Copy)]
 pub struct Action<'a> {
-    /// When.
     pub t: Time,
     /// The client process.
     pub by: &'a str,
-    /// The topic.
     pub topic: &'a str,
 }
 
 /// Records that a consumer received while the workload ran.
 #[derive(Debug)]
 pub struct Observation<'a> {
-    /// The poll.
     pub poll: Action<'a>,
     /// The partition.
     pub p: i32,
-    /// The records.
     pub rows: &'a [Row],
 }
 
 /// The writes of one key in order, each with the value that it gave the key.
 pub type Versions<'l, 'a> = Vec<(&'l Write<'a>, Option<Value>)>;
 
-/// All events.
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
-    /// By id, which is each writer's own order.
+    /// The writes by id. Each writer's ids grow in the order of its writes.
     pub writes: BTreeMap<i64, Write<'a>>,
     write_ids: HashMap<Value, i64>,
-    /// In each consumer's own order.
+    /// Each consumer's observations are in the order in which it made them.
     pub observations: Vec<Observation<'a>>,
     /// The first attempt to copy each value to each output topic.
     pub first_copies: HashMap<(&'a str, Value), Action<'a>>,
@@ -89,7 +81,7 @@ pub struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// Adds an event. Those of one process must come in order.
+    /// Adds an event. The events of one process must be added in order.
     pub fn add(&mut self, t: Time, by: &'a str, event: &'a Event) {
         match event {
             &Event::Write { id, ref topic, transactional, ref records } => {

@@ -31,7 +31,6 @@ struct BadSector {
     detail: String,
 }
 
-/// The one fault of this module.
 pub fn kinds() -> Vec<Kind> {
     vec![Kind {
         name: "bad-sector",

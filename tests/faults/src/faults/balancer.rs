@@ -32,7 +32,6 @@ struct Balancing {
     seen: String,
 }
 
-/// The one fault of this file.
 pub fn kinds() -> Vec<Kind> {
     let about = "the balancer, in mode full, refills a node from which all replicas were moved";
     vec![Kind { name: GROUP, group: GROUP, about, need: Need::Nothing, inject: Box::new(inject) }]

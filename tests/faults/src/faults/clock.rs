@@ -22,7 +22,7 @@ struct WrongClock {
     strobe: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
 }
 
-/// One jump, and jumps to and fro.
+/// A single jump, and repeated jumps in both directions.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target, strobe| Kind {
         name,

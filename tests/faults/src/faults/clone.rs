@@ -12,7 +12,7 @@ use anyhow::Result;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// No node listens on a host of the clients.
+/// The clone runs in a client namespace, where no node listens.
 pub const CLONE_HOST: Port = Port::Clients(2);
 
 struct Cloned {
@@ -24,7 +24,7 @@ struct Cloned {
     since: Time,
 }
 
-/// With its own address, and with the original's.
+/// A clone that advertises its own address, and one that advertises the original's.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target, has_moved: bool| Kind {
         name,

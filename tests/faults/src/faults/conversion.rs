@@ -36,7 +36,6 @@ const BEGINS: &[u8] = b"\x02\x00\x00\x00\x0f\x01u\x01";
 /// The change that ends it sets the key `t` to `ff`.
 const ENDS: &[u8] = b"\x01\x01t\x01\xff";
 
-/// The one fault.
 pub fn kinds() -> Vec<Kind> {
     vec![Kind {
         name: GROUP,

@@ -34,7 +34,7 @@ const LEADS_WITHIN: Duration = Duration::from_secs(20);
 const MARKS_WITHIN: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Bytes of a table's block.
+/// The size of a RocksDB table block in bytes.
 const BLOCK: u64 = 4096;
 
 /// How the node is expected to react to the damage.
@@ -55,7 +55,7 @@ struct Damaged {
     off: power::Off,
     edit: String,
     then: Reaction,
-    said: Option<String>,
+    log_line: Option<String>,
 }
 
 type Edit = fn(&Path, &mut StdRng) -> Result<String>;
@@ -87,13 +87,13 @@ pub fn kinds() -> Vec<Kind> {
             world.nodes.mark(node, &edit);
             let before = world.nodes.log_length(node)?;
             world.nodes.start(&world.lab, node)?;
-            let mut damaged = Damaged { node, off, edit, then, said: None };
+            let mut damaged = Damaged { node, off, edit, then, log_line: None };
             match then {
                 Reaction::Starts => {}
                 Reaction::Logs(what) | Reaction::Rebuilds(what) => {
-                    damaged.said = await_log_line(world, node, before, what)?
+                    damaged.log_line = await_log_line(world, node, before, what)?
                 }
-                Reaction::NeedsReplacement => damaged.said = read_from(world, node, tag, before)?,
+                Reaction::NeedsReplacement => damaged.log_line = read_from(world, node, tag, before)?,
             }
             Ok(Box::new(damaged) as Box<dyn Active>)
         }),
@@ -158,7 +158,7 @@ pub fn paths(database: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Those that are not empty, with their lengths.
+/// The non-empty files with one of these extensions, with their lengths.
 fn files(database: &Path, extensions: &[&str]) -> Result<Vec<(PathBuf, u64)>> {
     let mut found = Vec::new();
     for path in paths(database, extensions)? {
@@ -223,13 +223,13 @@ fn flush_to_tables(world: &mut World, node: i32) -> Result<()> {
     Ok(())
 }
 
-/// Where a file lies below the node's data.
+/// A file's path relative to the node's data directory.
 pub fn named(file: &Path) -> String {
     let parts: Vec<_> = file.iter().rev().take(2).map(|p| p.to_string_lossy()).collect();
     parts.into_iter().rev().collect::<Vec<_>>().join("/")
 }
 
-/// Its length, without the zeros or the recycled content at the end of a journal segment.
+/// A file's length, without the zeros or the recycled content at the end of a journal segment.
 fn written(file: &Path) -> Result<u64> {
     if file.extension().is_some_and(|end| end == "journal") {
         return Ok(journal::commits(&File::open(file)?, 0).last().map_or(0, |commit| commit.changes.end));
@@ -285,8 +285,8 @@ fn flip_bit(file: &File, at: u64, bit: u8) -> Result<()> {
 fn await_log_line(world: &mut World, node: i32, before: u64, what: &str) -> Result<Option<String>> {
     let end = Instant::now() + LOGS_WITHIN;
     loop {
-        let said = world.nodes.log_since(node, before)?;
-        if let Some(line) = said.lines().find(|line| line.contains(what)) {
+        let log_line = world.nodes.log_since(node, before)?;
+        if let Some(line) = log_line.lines().find(|line| line.contains(what)) {
             return Ok(Some(line.to_owned()));
         }
         if Instant::now() > end {
@@ -342,9 +342,9 @@ impl Active for Damaged {
 
     fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
         let Some(seen) = self.off.seen() else { return Ok(None) };
-        Ok(match (self.then, &self.said) {
+        Ok(match (self.then, &self.log_line) {
             (Reaction::Starts, _) => Some(format!("{seen}; {}", self.edit)),
-            (_, Some(said)) => Some(format!("{seen}; {}; {said}", self.edit)),
+            (_, Some(log_line)) => Some(format!("{seen}; {}; {log_line}", self.edit)),
             (_, None) => None,
         })
     }

@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
-/// How late packets come.
+/// How packets are delayed.
 #[derive(Debug, Clone, Copy)]
 pub struct Delay {
     /// The minimum delay in milliseconds.
@@ -24,15 +24,15 @@ pub struct Delay {
     pub one_way: bool,
 }
 
-/// In which order late packets come.
+/// The order in which delayed packets arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// As they were sent.
+    /// In send order.
     Kept,
     /// In send order within each flow (addresses, protocol, ports), as on networks that keep a
     /// connection on one path.
     OfFlows,
-    /// Any.
+    /// In any order.
     Any,
 }
 
@@ -49,7 +49,7 @@ struct Late {
     detail: String,
 }
 
-/// Fixed, with jitter, out of order.
+/// A fixed delay, jitter, and reordering.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target, most: std::ops::Range<u64>, even: bool, reorder: bool| Kind {
         name,
@@ -60,7 +60,7 @@ pub fn kinds() -> Vec<Kind> {
             let node = world.target(target)?;
             let role = world.role(node);
             let most = world.random.random_range(most.clone());
-            // At least some milliseconds, so that it can be seen.
+            // The delay is at least a few milliseconds, so that its effect can be confirmed.
             let least = if even { most } else { 4 };
             world.nodes.mark(node, name);
             let order = if reorder { Order::Any } else { Order::Kept };
@@ -122,9 +122,9 @@ impl Pump {
         }
         let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
         let mut process = spawned.context("cannot start the pump")?;
-        let mut said = String::new();
-        BufReader::new(process.stdout.take().context("the pump has an output")?).read_line(&mut said)?;
-        if said.trim() != "ready" {
+        let mut output = String::new();
+        BufReader::new(process.stdout.take().context("the pump has an output")?).read_line(&mut output)?;
+        if output.trim() != "ready" {
             bail!("the pump did not start");
         }
         at_bridge(lab, &["link", "set", &cable, "nomaster"])?;
@@ -138,9 +138,9 @@ impl Pump {
             return Ok(None);
         }
         // A node that another fault has cut off or killed may have had no frames yet.
-        let Ok(said) = fs::read_to_string(&self.file) else { return Ok(None) };
-        let [carried, quickest, slowest] = said.split_whitespace().collect::<Vec<_>>()[..] else {
-            bail!("the pump's file says {said:?}")
+        let Ok(output) = fs::read_to_string(&self.file) else { return Ok(None) };
+        let [carried, quickest, slowest] = output.split_whitespace().collect::<Vec<_>>()[..] else {
+            bail!("the pump's file says {output:?}")
         };
         let at_least: f64 = quickest.parse().context("the pump's file")?;
         Ok((at_least >= self.least as f64)

@@ -74,16 +74,16 @@ pub fn fill(
         world.nodes.mark(*id, name);
         let disk = world.disks.of(*id)?;
         let file = disk.mount.join("ballast");
-        grow_ballast(disk, &file, left(disk))?;
+        fill_until(disk, &file, left(disk))?;
         files.push(file);
     }
     Ok(Box::new(Full { nodes, files, left, detail: roles.join(", ") }))
 }
 
 /// Extends `file` until only `left` bytes of the disk are free.
-fn grow_ballast(disk: &Disk, file: &Path, left: u64) -> Result<()> {
+fn fill_until(disk: &Disk, file: &Path, left: u64) -> Result<()> {
     let mut length = fs::metadata(file).map_or(0, |file| file.len());
-    // The file system needs some blocks for the file itself: what does not fit goes in smaller
+    // The file system needs some blocks for the file itself, so the rest is written in smaller
     // pieces.
     let mut piece = disk.available()?.saturating_sub(left);
     while piece >= 4096 {
@@ -104,18 +104,18 @@ impl Active for Full {
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        let says_so = |id: &i32| {
-            let complaint = crate::nodes::complaint(&world.lab, *id)?.unwrap_or_default();
-            Ok(["nearly full", "is full", "no space left"].into_iter().find(|what| complaint.contains(what)))
+        let reported_reason = |id: &i32| {
+            let not_ready_reason = crate::nodes::not_ready_reason(&world.lab, *id)?.unwrap_or_default();
+            Ok(["nearly full", "is full", "no space left"].into_iter().find(|what| not_ready_reason.contains(what)))
         };
         for _ in 0..=REFILLS {
-            if let Some(said) = self.nodes.iter().map(says_so).collect::<Result<Option<Vec<&str>>>>()? {
-                return Ok(Some(format!("not ready, said: {}", said.join(", "))));
+            if let Some(reasons) = self.nodes.iter().map(reported_reason).collect::<Result<Option<Vec<&str>>>>()? {
+                return Ok(Some(format!("not ready, said: {}", reasons.join(", "))));
             }
             // A node that holds deleted records frees their space, which can end the shortage.
             for (id, file) in self.nodes.iter().zip(&self.files) {
                 let disk = world.disks.of(*id)?;
-                grow_ballast(disk, file, (self.left)(disk))?;
+                fill_until(disk, file, (self.left)(disk))?;
             }
             world.stop.sleep(REFILL_INTERVAL)?;
         }

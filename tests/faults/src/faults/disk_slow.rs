@@ -49,7 +49,7 @@ impl Throttle {
     }
 }
 
-/// Remove the control groups of processes that are gone.
+/// Removes the cgroups of harness processes that have exited.
 pub fn sweep() -> Result<()> {
     let Some(throttle) = Throttle::find() else { return Ok(()) };
     for entry in fs::read_dir(throttle.root)? {
@@ -65,7 +65,8 @@ pub fn sweep() -> Result<()> {
 }
 
 /// Ends the slow-disk marks of nodes that have relapsed, by turning detection off and on. A first
-/// mark has to end by itself, but each relapse doubles its 30 s, soon beyond a run's patience.
+/// mark has to end by itself, but each relapse doubles its 30 s, which soon exceeds the run's
+/// timeouts.
 pub fn end_repeated_marks(world: &mut World) -> Result<()> {
     let is_marked = |node| counter(node, "rookery_broker_slow_disk").map(|marked| marked > 0);
     for node in world.nodes.ids().into_iter().filter(|node| is_marked(*node).unwrap_or(false)) {
@@ -87,7 +88,7 @@ pub fn end_repeated_marks(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// A control group with a limit; its processes are set free when it is dropped.
+/// A cgroup with a write limit. Dropping it releases its processes.
 struct Group {
     root: PathBuf,
     path: PathBuf,
@@ -112,7 +113,7 @@ impl Drop for Group {
     fn drop(&mut self) {
         let processes = fs::read_to_string(self.processes()).unwrap_or_default();
         for pid in processes.lines() {
-            // It may have ended by itself.
+            // The process may have exited.
             let _ = fs::write(self.root.join("cgroup.procs"), pid);
         }
         if let Err(error) = fs::remove_dir(&self.path) {
@@ -160,7 +161,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// Synced writes by a process of the group: how many milliseconds they take.
+/// Makes synced writes from a process in the cgroup, and returns their duration in milliseconds.
 fn try_writes(group: &Group, mount: &Path) -> Result<u128> {
     let probe = mount.join("probe");
     let script = "echo $$ >\"$1\" && exec dd if=/dev/zero of=\"$2\" bs=4096 count=\"$3\" oflag=dsync status=none";

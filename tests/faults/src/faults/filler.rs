@@ -7,7 +7,7 @@ use crate::cluster::address;
 use crate::history::{Clock, Journal, Offset, Op, Value};
 use crate::reader;
 use crate::run::create_topic;
-use crate::wire::{Answer, Wire};
+use crate::wire::{ProduceResult, Wire};
 use anyhow::{Context, Result, anyhow, bail};
 use rookery_protocol::batch::{RecordBatch, RecordBatchBuilder};
 use std::collections::BTreeMap;
@@ -97,8 +97,8 @@ impl Filler {
         let mut result = Ok(());
         for ((acked, response), &(value, _)) in self.acked.values_mut().zip(responses).zip(records) {
             match response {
-                Answer::Written(offset) => acked.push((offset, value)),
-                Answer::Refused(error) => result = Err(anyhow!(error)),
+                ProduceResult::Written(offset) => acked.push((offset, value)),
+                ProduceResult::Refused(error) => result = Err(anyhow!(error)),
             }
         }
         result

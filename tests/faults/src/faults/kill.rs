@@ -1,4 +1,5 @@
-//! `kill -9`, and a start with the same data. Seen by: the process ended by signal 9.
+//! Kills nodes with SIGKILL and restarts them with the same data. Seen by: the process ended by
+//! signal 9.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;

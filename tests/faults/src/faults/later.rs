@@ -1,5 +1,5 @@
-//! Rows of the fault table that are not injected, so that the table says so.
+//! Faults that are not implemented. The fault list shows them as such.
 
-/// Name and what is missing.
+/// The name of each fault, and what it lacks.
 pub const LATER: &[(&str, &str)] =
     &[("disk-cache", "a disk that loses what it said was synced: a loop device keeps all it was sent")];

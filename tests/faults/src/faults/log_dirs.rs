@@ -6,7 +6,7 @@
 //!
 //! Seen by: DescribeLogDirs shows the failed directory, or the moves.
 
-use super::operator::{ChangeDirection, retry_on_nodes, to_and_fro};
+use super::operator::{ChangeDirection, alternate, retry_on_nodes};
 use super::{Active, Kind, Need, Target, World, kill, power, reassign, shim, wiped};
 use crate::administration::PREFIX;
 use crate::cluster::Cluster;
@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// The name of these faults together.
+/// The name of this fault group.
 pub const GROUP: &str = "log-dirs";
 const DESCRIBE_LOG_DIRS: i16 = 4;
 const ALTER_REPLICA_LOG_DIRS: i16 = 2;
@@ -58,7 +58,7 @@ pub fn kinds() -> Vec<Kind> {
         }),
         of("dir-move", "a leader's replicas move to its other disk and back, repeatedly", |world, node| {
             let topics = existing_topics(world)?;
-            to_and_fro(world, node, move |way, _| check_layout(node, way, &topics))
+            alternate(world, node, move |direction, _| check_layout(node, direction, &topics))
         }),
         of("dir-move-kill", "kill -9 of a leader during such moves", |world, node| {
             let evidence = await_move(world, node)?;
@@ -93,14 +93,14 @@ fn logs(directories: &[DescribeLogDirsResult]) -> Vec<(&str, &DescribeLogDirsPar
 
 /// Requests the usual layout, or its opposite for [`ChangeDirection::Away`]. Returns the topic of
 /// each log that is in the wrong directory, future ones included.
-fn request_layout(node: i32, way: ChangeDirection) -> Result<Vec<String>> {
+fn request_layout(node: i32, direction: ChangeDirection) -> Result<Vec<String>> {
     let directories = describe(node)?;
     let open = logs(&directories).iter().filter(|(topic, log)| *topic == TOPIC && !log.is_future_key).count();
     ensure!(open == usize::try_from(PARTITIONS)?, "node {node} has {open} replicas of {TOPIC} online");
     let mut dirs = Vec::new();
     for (index, directory) in directories.iter().enumerate() {
         for (topic, log) in logs(std::slice::from_ref(directory)) {
-            let target = usize::try_from(log.partition_index + i32::from(way == ChangeDirection::Away))? % 2;
+            let target = usize::try_from(log.partition_index + i32::from(direction == ChangeDirection::Away))? % 2;
             if target != index {
                 let topics =
                     vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![log.partition_index] }];
@@ -122,8 +122,8 @@ fn existing_topics(world: &World) -> Result<Vec<String>> {
 }
 
 /// Requests a layout, and fails until the node has it for `topics`.
-fn check_layout(node: i32, way: ChangeDirection, topics: &[String]) -> Result<String> {
-    let mut misplaced = request_layout(node, way)?;
+fn check_layout(node: i32, direction: ChangeDirection, topics: &[String]) -> Result<String> {
+    let mut misplaced = request_layout(node, direction)?;
     misplaced.retain(|topic| topics.contains(topic));
     ensure!(misplaced.is_empty(), "replicas of {misplaced:?} on node {node} have not moved to their directory");
     Ok("all replicas moved to the other directory".to_owned())
@@ -142,8 +142,10 @@ pub fn restore_layouts(world: &World) -> Result<()> {
 /// Moves replicas until some moves are complete, and another has copied records.
 fn await_move(world: &mut World, node: i32) -> Result<String> {
     let end = Instant::now() + WAIT_TIMEOUT;
-    for way in [ChangeDirection::Away, ChangeDirection::Back].into_iter().cycle().take_while(|_| Instant::now() < end) {
-        let requested = retry_on_nodes(&[node], &world.stop, |node| request_layout(node, way))?.len();
+    for direction in
+        [ChangeDirection::Away, ChangeDirection::Back].into_iter().cycle().take_while(|_| Instant::now() < end)
+    {
+        let requested = retry_on_nodes(&[node], &world.stop, |node| request_layout(node, direction))?.len();
         let below = world.random.random_range(requested / 2..=requested);
         while Instant::now() < end {
             world.stop.sleep(POLL_INTERVAL)?;

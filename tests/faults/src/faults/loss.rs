@@ -1,11 +1,11 @@
-//! Packets that get lost by chance. Seen by: the rules have dropped packets.
+//! Random packet loss. Seen by: the firewall rules have dropped packets.
 
 use super::partition::Cut;
 use super::{Kind, Need, Target, World};
 use crate::lab::{Loss, Port};
 use rand::RngExt;
 
-/// At one node, and everywhere.
+/// Loss at one node, and at all nodes.
 pub fn kinds() -> Vec<Kind> {
     vec![
         Kind {

@@ -6,7 +6,7 @@
 
 use super::{Active, Kind, Need, Target, World, retry_on_nodes, rollback, wiped};
 use crate::cluster::Cluster;
-use crate::nodes::{admin_url, change_voters, complaint, operate};
+use crate::nodes::{admin_url, change_voters, not_ready_reason, operate};
 use crate::run::NODES;
 use anyhow::{Context, Result};
 
@@ -15,7 +15,6 @@ struct MajorityLost {
     lost: [i32; 2],
 }
 
-/// The only fault of this family.
 pub fn kinds() -> Vec<Kind> {
     vec![Kind {
         name: "majority-lost",
@@ -37,7 +36,7 @@ impl Active for MajorityLost {
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
-        let is_not_ready = |node| complaint(&world.lab, node)?.context("the survivor is ready");
+        let is_not_ready = |node| not_ready_reason(&world.lab, node)?.context("the survivor is ready");
         Ok(retry_on_nodes(&[self.survivor], &world.stop, is_not_ready)
             .ok()
             .map(|_| "the survivor is not ready".to_owned()))

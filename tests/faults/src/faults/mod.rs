@@ -61,7 +61,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// What faults act on.
+/// The cluster and the machinery that faults act on.
 pub struct World {
     /// The network namespaces and their links.
     pub lab: Lab,
@@ -73,7 +73,7 @@ pub struct World {
     pub stop: Stop,
     /// The nodes' own file systems. Dropped after `lab`, which ends the processes that use them.
     pub disks: Disks,
-    /// Those of their second log directories.
+    /// The file systems of the nodes' second log directories.
     pub second_disks: Disks,
     /// The S3 server, which runs only if a fault needs it.
     pub bucket: Bucket,
@@ -107,7 +107,6 @@ pub enum Target {
 /// What has to be set up before the nodes start, for a fault to be possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// Nothing.
     Nothing,
     /// A packet pump.
     Pump,
@@ -147,9 +146,10 @@ pub fn needs(chosen: &[&Kind], is_combined: bool) -> Vec<Need> {
 }
 
 impl World {
-    /// Set up what these faults need, as far as this machine has it. Before the nodes start.
+    /// Sets up what these faults need, where this machine supports it. Call it before the nodes
+    /// start.
     pub fn prepare(&mut self, needs: &[Need]) -> Result<()> {
-        let needs_any = |wanted: &[Need]| wanted.iter().any(|need| needs.contains(need));
+        let needs_any = |required: &[Need]| required.iter().any(|need| needs.contains(need));
         if needs.contains(&Need::Clocks) {
             self.clocks = Shim::set_up(self, "clock");
         }
@@ -185,7 +185,7 @@ impl World {
         Ok([self.disks.of(id)?].into_iter().chain(self.second_disks.of(id).ok()).collect())
     }
 
-    /// Why this machine does not have what a fault needs; nothing if it does.
+    /// The reason why this machine cannot provide what a fault needs, or `None` if it can.
     pub fn missing(&self, need: Need) -> Option<String> {
         match need {
             Need::Nothing | Need::Bucket => None,
@@ -243,11 +243,10 @@ type Inject = Box<dyn Fn(&mut World, &str) -> Result<Box<dyn Active>>>;
 
 /// A fault that can be injected.
 pub struct Kind {
-    /// Its name: `FAULTS=` takes it, or the group's.
+    /// `FAULTS=` selects a fault by this name or by that of its group.
     pub name: &'static str,
-    /// Its family.
     pub group: &'static str,
-    /// What it does.
+    /// A description for the fault list.
     pub about: &'static str,
     /// The setup that it requires.
     pub need: Need,
@@ -258,7 +257,7 @@ pub struct Kind {
 impl Kind {
     /// Whether all guarantees still hold while both faults are active.
     pub fn goes_with(&self, other: &Kind) -> bool {
-        // Of two voters, one that loses its disk takes the quorum with it for ever.
+        // With two voters, the loss of one disk would end the quorum permanently.
         let costs_a_vote = |kind: &Kind| [damage::GROUP, voters::GROUP].contains(&kind.group);
         let needs_health = |kind: &Kind| [rollback::GROUP, irreversible::GROUP].contains(&kind.group);
         let comes_alone = [self, other].iter().any(|kind| needs_health(kind) || !kind.is_default());
@@ -277,8 +276,8 @@ impl Kind {
             || [damage::GROUP, rollback::GROUP, irreversible::GROUP].contains(&self.group)
     }
 
-    /// Whether `mix` may deal it. Not those that need a healthy cluster for a long time, nor those
-    /// that leave no node for the second fault.
+    /// Whether `mix` may choose it. It excludes faults that need a healthy cluster for long, and
+    /// those that leave no node for the second fault.
     pub fn mixes(&self) -> bool {
         !["rolling", recycled::GROUP, sorting::GROUP].contains(&self.group) && !self.name.ends_with("-all")
     }
@@ -293,7 +292,7 @@ impl Kind {
 
 /// A fault that is active.
 pub trait Active {
-    /// What is broken.
+    /// Describes the affected nodes and the fault's parameters.
     fn detail(&self) -> String;
     /// Evidence that the fault took effect, or `None`. Called just before the fault is healed.
     fn effect(&mut self, world: &mut World) -> Result<Option<String>>;

@@ -1,5 +1,5 @@
-//! An operator repeatedly takes something from a node and gives it back, regardless of other active
-//! faults. Seen by: the cluster has reported a change as complete.
+//! An operator repeatedly removes a node's replicas or its vote and restores them, regardless of
+//! other active faults. Seen by: the cluster has reported a change as complete.
 
 use super::{Active, World};
 use crate::history::{Clock, Journal, Op};
@@ -12,52 +12,53 @@ use std::time::{Duration, Instant};
 
 /// How long an operation is retried, over all nodes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two tries, and between two changes.
+/// The pause between two attempts, and between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Which way a change goes.
+/// The direction of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ChangeDirection {
-    /// The node loses it.
+    /// Away from the node.
     Away,
-    /// The node gets it back.
+    /// Back to the node.
     Back,
 }
 
 /// One repeatable attempt through one node. Returns a description once the change is complete.
 type Change = Arc<dyn Fn(ChangeDirection, i32) -> Result<String> + Send + Sync>;
 
-struct ToAndFro {
+struct Alternation {
     detail: String,
     seen: String,
     change: Change,
     /// One message for each change but the first.
     changes: mpsc::Receiver<()>,
     /// The thread ends when this is dropped.
-    go_on: mpsc::Sender<()>,
+    keep_alive: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 /// Makes the first change, which needs a healthy cluster, and keeps alternating in a thread.
-pub fn to_and_fro(
+pub fn alternate(
     world: &World,
     node: i32,
     change: impl Fn(ChangeDirection, i32) -> Result<String> + Send + Sync + 'static,
 ) -> Result<Box<dyn Active>> {
     let (detail, nodes, change): (_, _, Change) = (world.role(node), world.nodes.ids(), Arc::new(change));
     let seen = retry_on_nodes(&nodes, &world.stop, |via| change(ChangeDirection::Away, via))?;
-    let ((go_on, goes_on), (changed, changes)) = (mpsc::channel(), mpsc::channel());
+    let ((keep_alive, goes_on), (changed, changes)) = (mpsc::channel(), mpsc::channel());
     let again = Arc::clone(&change);
     let thread = std::thread::spawn(move || {
-        let mut way = ChangeDirection::Back;
+        let mut direction = ChangeDirection::Back;
         let paused = |_: &i32| goes_on.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout);
         for via in nodes.into_iter().cycle().take_while(paused) {
-            if again(way, via).is_ok() && changed.send(()).is_ok() {
-                way = if way == ChangeDirection::Back { ChangeDirection::Away } else { ChangeDirection::Back };
+            if again(direction, via).is_ok() && changed.send(()).is_ok() {
+                direction =
+                    if direction == ChangeDirection::Back { ChangeDirection::Away } else { ChangeDirection::Back };
             }
         }
     });
-    Ok(Box::new(ToAndFro { detail, seen, change, changes, go_on, thread }))
+    Ok(Box::new(Alternation { detail, seen, change, changes, keep_alive, thread }))
 }
 
 /// Calls `once` with each node in turn until it succeeds, for at most `RETRY_TIMEOUT`.
@@ -85,7 +86,7 @@ pub fn require(world: &World, journal: &Journal, what: &str, check: impl Fn(i32)
     Ok(())
 }
 
-impl Active for ToAndFro {
+impl Active for Alternation {
     fn detail(&self) -> String {
         self.detail.clone()
     }
@@ -99,7 +100,7 @@ impl Active for ToAndFro {
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
-        drop(self.go_on);
+        drop(self.keep_alive);
         self.thread.join().map_err(|_| anyhow!("the operator's thread panicked"))?;
         retry_on_nodes(&world.nodes.ids(), &world.stop, |via| (self.change)(ChangeDirection::Back, via)).map(drop)
     }

@@ -5,7 +5,7 @@ use super::{Active, Kind, Need, Target, World};
 use crate::lab::{Loss, Port};
 use anyhow::Result;
 
-/// Packets that are dropped at the bridge, under a name.
+/// A named set of firewall rules that drop packets at the bridge.
 pub struct Cut {
     name: String,
     detail: String,
@@ -42,7 +42,7 @@ pub fn between(one: &[Port], other: &[Port]) -> Vec<Loss> {
     ]
 }
 
-/// Everyone but these.
+/// All endpoints except these.
 fn rest(world: &World, but: &[Port]) -> Vec<Port> {
     let count = i32::try_from(world.nodes.ids().len()).unwrap_or(i32::MAX);
     Port::all(count).into_iter().filter(|p| !but.contains(p)).collect()

@@ -17,7 +17,6 @@ use std::process::{Child, Command, Stdio};
 
 /// Nodes that have lost power: their disks are mounted again, their processes are gone.
 pub struct Off {
-    /// The node ids.
     pub nodes: Vec<i32>,
     detail: String,
     signals: Vec<Option<i32>>,
@@ -57,7 +56,8 @@ pub fn off(world: &mut World, nodes: Vec<i32>) -> Result<Off> {
     Switch::new(world, nodes)?.off(world)
 }
 
-/// A power loss that is prepared, so that it can come without delay. Dropping it cancels it.
+/// A power loss that is prepared, so that it can be triggered without delay. Dropping it cancels
+/// it.
 pub struct Switch {
     nodes: Vec<i32>,
     roles: Vec<String>,
@@ -65,7 +65,7 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// For these nodes, which keep running.
+    /// Prepares the power loss of these nodes, which keep running.
     pub fn new(world: &mut World, nodes: Vec<i32>) -> Result<Switch> {
         let roles = nodes.iter().map(|id| world.role(*id)).collect();
         let mut command = Command::new("python3");
@@ -78,7 +78,7 @@ impl Switch {
         Ok(Switch { nodes, roles, script: command.spawn().context("needs python3")? })
     }
 
-    /// See [`off`].
+    /// Triggers the power loss, as [`off`] does.
     pub fn off(self, world: &mut World) -> Result<Off> {
         let Switch { nodes, roles, mut script } = self;
         for id in &nodes {

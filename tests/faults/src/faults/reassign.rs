@@ -2,7 +2,7 @@
 //! so the node deletes its logs and copies everything again. Seen by: no partition has a replica on
 //! the node.
 
-use super::operator::{ChangeDirection, to_and_fro};
+use super::operator::{ChangeDirection, alternate};
 use super::{Kind, Need, Target, World};
 use crate::administration::PREFIX;
 use crate::cluster::address;
@@ -13,10 +13,10 @@ use rookery_protocol::messages::metadata::MetadataResponseTopic;
 use rookery_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use std::time::{Duration, Instant};
 
-/// The name of these faults together.
+/// The name of this fault group.
 pub const GROUP: &str = "reassign";
 /// Longer than a fault lasts, so that no request is abandoned in flight.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The API versions of the requests.
 const ALTER: i16 = 0;
@@ -33,8 +33,8 @@ pub fn kinds() -> Vec<Kind> {
             let (node, all) = (world.target(target)?, world.nodes.ids());
             world.nodes.mark(node, "its replicas go and come");
             let others: Vec<i32> = all.iter().copied().filter(|id| *id != node).collect();
-            to_and_fro(world, node, move |way, via| {
-                move_to(if way == ChangeDirection::Back { &all } else { &others }, via)
+            alternate(world, node, move |direction, via| {
+                move_to(if direction == ChangeDirection::Back { &all } else { &others }, via)
             })
         }),
     };
@@ -51,10 +51,10 @@ pub(super) fn movable_topics(wire: &mut Wire, deadline: Instant) -> Result<Vec<M
     Ok(topics)
 }
 
-/// Moves every partition of those topics to exactly these nodes, which lead in turn. An error until
+/// Moves every partition of those topics to exactly these nodes, which lead in turn. Fails until
 /// that is complete.
 pub(super) fn move_to(nodes: &[i32], via: i32) -> Result<String> {
-    let deadline = Instant::now() + ANSWER_MAX;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let mut wire = Wire::open(address(via), deadline)?;
     let target = |p: i32| {
         let mut replicas = nodes.to_vec();

@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The name of these faults together.
+/// The name of this fault group.
 pub const GROUP: &str = "power-recycled";
 /// One record fills a segment. The administration workload causes a reclaim pass every two seconds,
 /// which would seal a partly filled one.
@@ -129,7 +129,7 @@ impl Victim {
 /// Follows the journal files of one store through renames.
 struct Segments {
     directory: PathBuf,
-    /// By inode and time of creation: a new file may get the inode of a deleted one.
+    /// The first name of each file, by inode and creation time: a new file may reuse an inode.
     first_names: HashMap<(u64, SystemTime), PathBuf>,
 }
 

@@ -7,7 +7,7 @@ use anyhow::Result;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// What an operator's script would wait for at most.
+/// The timeout of each wait, as in an operator's script.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Restarted {
@@ -15,7 +15,6 @@ struct Restarted {
     clean: bool,
 }
 
-/// The restart.
 pub fn kinds() -> Vec<Kind> {
     vec![Kind {
         name: "rolling-restart",
@@ -37,7 +36,7 @@ pub fn kinds() -> Vec<Kind> {
                 clean &= status.success();
                 world.nodes.start(&world.lab, id)?;
                 world.held.remove(&id);
-                wait_until_well(world)?;
+                wait_until_healthy(world)?;
             }
             Ok(Box::new(Restarted { left, clean }))
         }),
@@ -45,7 +44,7 @@ pub fn kinds() -> Vec<Kind> {
 }
 
 /// Waits for a healthy cluster. A timeout is no error, because an operator would also continue.
-fn wait_until_well(world: &mut World) -> Result<()> {
+fn wait_until_healthy(world: &mut World) -> Result<()> {
     let end = Instant::now() + WAIT_TIMEOUT;
     while Instant::now() < end && !world.nodes.trouble().is_empty() {
         world.stop.sleep(Duration::from_millis(50))?;

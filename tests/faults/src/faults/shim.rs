@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// One library, in every node.
+/// A library that is preloaded into every node.
 #[derive(Debug, Default)]
 pub struct Shim {
     files: Vec<(i32, PathBuf)>,
@@ -58,14 +58,14 @@ impl Shim {
         self.missing.clone()
     }
 
-    /// The file of a node.
+    /// The path of a node's command file.
     pub fn file(&self, id: i32) -> Result<PathBuf> {
         let found = self.files.iter().find(|(node, _)| *node == id);
         found.map(|(_, file)| file.clone()).context("this node has not loaded the library")
     }
 }
 
-/// Tell the library of a node what to do; 0 is nothing.
+/// Sets the command for a node's library. 0 switches the library off.
 pub fn command(file: &Path, what: i64) -> Result<()> {
     let file = fs::OpenOptions::new().write(true).open(file)?;
     file.write_all_at(&what.to_ne_bytes(), 0)?;

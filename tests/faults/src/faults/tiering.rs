@@ -45,14 +45,14 @@ fn kill_uploader(world: &mut World, target: Target) -> Result<Box<dyn Active>> {
     let nodes = world.free();
     // After an earlier fault, the nodes may still lack write access.
     retry_on_nodes(&nodes, &world.stop, bucket::flush)?;
-    let wanted = world.target(target)?;
+    let preferred = world.target(target)?;
     let started = Instant::now();
     // An upload reads the manifest before it writes, so the server runs for a moment at a time.
     let victim = loop {
         world.bucket.signal(Signal::STOP)?;
         world.stop.sleep(Duration::from_millis(30))?;
-        let uploader = world.bucket.uploaders(nodes.clone())?.into_iter().max_by_key(|node| *node == wanted);
-        if let Some(node) = uploader.filter(|node| *node == wanted || started.elapsed() > UPLOADS_WITHIN) {
+        let uploader = world.bucket.uploaders(nodes.clone())?.into_iter().max_by_key(|node| *node == preferred);
+        if let Some(node) = uploader.filter(|node| *node == preferred || started.elapsed() > UPLOADS_WITHIN) {
             break node;
         }
         world.bucket.signal(Signal::CONT)?;

@@ -2,12 +2,12 @@
 //! back (`rookery quorum remove`, `add`). Seen by: the active controller's voter list shows the
 //! change.
 
-use super::operator::{ChangeDirection, to_and_fro};
+use super::operator::{ChangeDirection, alternate};
 use super::{Kind, Need, Target, World};
 use crate::nodes::{change_voters, voters};
 use anyhow::bail;
 
-/// The name of these faults together.
+/// The name of this fault group.
 pub const GROUP: &str = "voters";
 
 /// Voter changes of a leader or of the active controller.
@@ -20,13 +20,19 @@ pub fn kinds() -> Vec<Kind> {
         inject: Box::new(move |world: &mut World, _: &str| {
             let (node, binary) = (world.target(target)?, world.nodes.binary.clone());
             world.nodes.mark(node, "its vote goes and comes");
-            to_and_fro(world, node, move |way, via| {
-                // Removing one who is no voter is an error, and an earlier try may have done it.
-                if way == ChangeDirection::Back || voters(via)?.contains(&node) {
-                    change_voters(&binary, if way == ChangeDirection::Back { "add" } else { "remove" }, node, via)?;
+            alternate(world, node, move |direction, via| {
+                // Removing a node that is not a voter fails, and an earlier attempt may have
+                // succeeded.
+                if direction == ChangeDirection::Back || voters(via)?.contains(&node) {
+                    change_voters(
+                        &binary,
+                        if direction == ChangeDirection::Back { "add" } else { "remove" },
+                        node,
+                        via,
+                    )?;
                 }
                 let voters = voters(via)?;
-                if voters.contains(&node) != (way == ChangeDirection::Back) {
+                if voters.contains(&node) != (direction == ChangeDirection::Back) {
                     bail!("the voters are still {voters:?}");
                 }
                 Ok(format!("the voters were {voters:?}"))

@@ -40,7 +40,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// End a node, if it runs.
+/// Kills a node if it is running.
 pub fn stop(world: &mut World, node: i32) -> Result<()> {
     if world.nodes.runs(node) {
         world.nodes.mark(node, "kill -9");

@@ -1,4 +1,4 @@
-//! Counts the cases that the mirror's checkers had. A run in which any count is zero cannot pass.
+//! Counts the cases that the mirror checkers have covered. A run with a count of zero cannot pass.
 
 use super::{Outcome, STANDBY, Side, Write};
 use crate::exactly_once::Workload;

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Range;
 
-/// Numbers two topics that are promoted together.
+/// Identifies a set: two topics that are promoted together.
 pub type Set = u32;
 
-/// What happened.
+/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -45,7 +45,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// Its nodes, beginning with a random one.
+    /// The cluster's nodes, beginning with a random one.
     pub fn nodes(self) -> Vec<i32> {
         let mut nodes: Vec<i32> = if self == Side::Source { vec![SOURCE] } else { (1..=NODES).collect() };
         let first = rand::random_range(0..nodes.len());
@@ -96,20 +96,19 @@ impl fmt::Display for Partition {
     }
 }
 
-/// One batch.
+/// One batch that a producer sent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Write {
     /// The cluster that it was sent to.
     pub side: Side,
     /// The partition that it was sent to.
     pub partition: Partition,
-    /// Its records.
+    /// The values of its records.
     pub values: Range<Value>,
     /// The first value of its transaction, if it has one.
     pub transaction: Option<Value>,
     /// A time before the request was sent.
     pub since: Time,
-    /// The response.
     pub outcome: Outcome,
 }
 
@@ -135,7 +134,6 @@ impl Outcome {
 /// One offset that was sent to the source's group coordinator.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Commit {
-    /// The partition.
     pub partition: Partition,
     /// The end of an acknowledged batch.
     pub o: Offset,
@@ -148,7 +146,6 @@ pub struct Commit {
 /// The group's stable offset in the cluster under test.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GroupOffset {
-    /// The partition.
     pub partition: Partition,
     /// A time before the request was sent.
     pub since: Time,
@@ -158,17 +155,16 @@ pub struct GroupOffset {
     pub end: Offset,
 }
 
-/// A whole partition.
+/// The result of reading a whole partition.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Log {
     /// The cluster that served it.
     pub side: Side,
     /// The node that served it.
     pub leader: i32,
-    /// The partition.
     pub partition: Partition,
     /// Every record, in offset order.
     pub rows: Vec<(Offset, Value)>,
-    /// The offsets of those that a `read_committed` consumer does not get, in order.
+    /// The offsets of the records that a `read_committed` consumer does not get, in order.
     pub hidden: Vec<Offset>,
 }

@@ -4,16 +4,16 @@ use super::{Commit, Event, GroupOffset, Log, Partition, Set, Side, Write, has_sw
 use crate::history::{Time, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Each time is that of the event's line.
+/// All events. Each time is when the event's line was written.
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
-    /// By their first value.
+    /// The writes by their first value.
     pub writes: BTreeMap<Value, (Time, &'a Write)>,
     /// Whether the producer decided to commit each transaction.
     pub decisions: BTreeMap<Value, bool>,
     /// When the decision of each transaction was confirmed.
     pub ended: BTreeMap<Value, Time>,
-    /// In the order in which they were sent.
+    /// The offset commits, in the order in which they were sent.
     pub commits: BTreeMap<Partition, Vec<&'a Commit>>,
     /// The reads of the copied group offsets.
     pub group_offsets: Vec<(Time, &'a GroupOffset)>,

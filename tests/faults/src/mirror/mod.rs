@@ -42,7 +42,7 @@ pub const SOURCE: i32 = NODES + 1;
 pub const STANDBY: Set = 0;
 /// The group, which has no members.
 const GROUP: &str = "faults-mirror";
-/// Of each topic.
+/// The partition count of each topic.
 const PARTITIONS: i32 = 2;
 
 /// The node settings that allow the source. Writes the mirror's credentials in a secured run.

@@ -4,16 +4,16 @@ use super::{Event, Outcome, Partition, STANDBY, Set, Side, Write};
 use crate::history::{Clock, Journal, Offset, Op, Value, WRITER_STEP};
 use crate::producer_session::Session;
 use crate::reader;
-use crate::wire::{Answer, explain};
+use crate::wire::{ProduceResult, explain};
 use anyhow::{Context, Result, anyhow};
 use rookery_protocol::batch::RecordBatch;
 use rookery_protocol::error::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Of the one transactional producer, which writes to the source.
+/// The transactional id of the only transactional producer, which writes to the source.
 pub const TRANSACTIONAL_ID: &str = "faults-mirror-writer";
-/// The records of each batch.
+/// The number of records in each batch.
 pub(super) const BATCH_RECORDS: Offset = 3;
 const TRANSACTION_BATCHES: usize = 5;
 const BATCH_PAUSE: Duration = Duration::from_millis(200);
@@ -21,7 +21,7 @@ const BATCH_PAUSE: Duration = Duration::from_millis(200);
 /// gives faults and cancellations the time to hit a fenced source.
 const FENCED_HOLD: Duration = Duration::from_secs(2);
 
-/// Its methods return an error only if the history cannot be written.
+/// A producer. Its methods fail only if the history cannot be written.
 pub struct Producer {
     journal: Arc<Journal>,
     side: Side,
@@ -53,8 +53,8 @@ impl Producer {
         let since = Clock::now();
         let result = reader::any(&[leader], |wire, deadline| {
             match wire.produce_batches(&topic, id, vec![(partition.p, batch.clone())], deadline)?.remove(0) {
-                Answer::Written(o) => Ok(Outcome::Written(o)),
-                Answer::Refused(error) => Err(anyhow!(error)),
+                ProduceResult::Written(o) => Ok(Outcome::Written(o)),
+                ProduceResult::Refused(error) => Err(anyhow!(error)),
             }
         });
         let outcome = result.or_else(|error| self.failed("produce", &error))?;

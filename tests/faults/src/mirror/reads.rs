@@ -8,7 +8,7 @@ use crate::run::NODES;
 use anyhow::{Result, ensure};
 use std::collections::HashSet;
 
-/// How far one cluster has come in a partition.
+/// The offsets of a partition in one cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Position {
     /// The group's offset, or -1.

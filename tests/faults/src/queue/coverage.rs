@@ -1,6 +1,6 @@
-//! Counts the cases that the queue's checkers had. A run in which any count is zero cannot pass.
+//! Counts the cases that the queue checkers have covered. A run with a count of zero cannot pass.
 
-use super::{Action, COMMITTED, DELIVERY_LIMIT, Delivery, Fate, GROUPS, LOCK_MS, MILLISECOND, ORDERED};
+use super::{Action, COMMITTED, DELIVERY_LIMIT, Delivery, GROUPS, LOCK_MS, MILLISECOND, ORDERED, RecordHistory};
 use crate::exactly_once::Workload;
 use crate::facts::Facts;
 use crate::workload::Library;
@@ -28,32 +28,34 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
     counts.push(("renewals within one leader epoch".to_owned(), holds.count()));
     let redrives = queue.redrives.iter().filter(|redrive| redrive.confirmed.is_some_and(|t| faults.contains(&t)));
     counts.push(("confirmed redrives".to_owned(), redrives.count()));
-    let mut count = |what: &str, group: &str, holds: &dyn Fn(&Fate<'_>) -> bool| {
-        let fates = queue.fates.values().filter(|fate| fate.group == group && holds(fate));
-        counts.push((format!("records {what} in {group}"), fates.count()));
+    let mut count = |what: &str, group: &str, holds: &dyn Fn(&RecordHistory<'_>) -> bool| {
+        let histories = queue.histories.values().filter(|tracked| tracked.group == group && holds(tracked));
+        counts.push((format!("records {what} in {group}"), histories.count()));
     };
     for group in GROUPS {
-        count("accepted", group, &|fate| !fate.confirmed(&[Action::Accept]).is_empty());
-        count("rejected", group, &|fate| !fate.confirmed(&[Action::Reject]).is_empty());
-        count("released and redelivered", group, &|fate| {
-            fate.deliveries.len() > 1 && !fate.confirmed(&[Action::Release]).is_empty()
+        count("accepted", group, &|tracked| !tracked.confirmed(&[Action::Accept]).is_empty());
+        count("rejected", group, &|tracked| !tracked.confirmed(&[Action::Reject]).is_empty());
+        count("released and redelivered", group, &|tracked| {
+            tracked.deliveries.len() > 1 && !tracked.confirmed(&[Action::Release]).is_empty()
         });
-        count("dead-lettered at the delivery limit", group, &|fate| {
-            fate.dead_letters.iter().any(|letter| letter.origin("delivery.count") >= Some(DELIVERY_LIMIT))
+        count("dead-lettered at the delivery limit", group, &|tracked| {
+            tracked.dead_letters.iter().any(|letter| letter.origin("delivery.count") >= Some(DELIVERY_LIMIT))
         });
     }
-    count("redriven and accepted", COMMITTED, &|fate| {
-        fate.is_redriven()
-            && fate.deliveries.iter().any(|d| is_counted(d) && d.ack.is_some_and(|a| a.action == Action::Accept))
+    count("redriven and accepted", COMMITTED, &|tracked| {
+        tracked.is_redriven()
+            && tracked.deliveries.iter().any(|d| is_counted(d) && d.ack.is_some_and(|a| a.action == Action::Accept))
     });
-    let ended_during_faults = |fate: &Fate<'_>| {
-        let transaction = fate.record.and_then(|record| queue.transactions.get(&record.v()));
+    let ended_during_faults = |tracked: &RecordHistory<'_>| {
+        let transaction = tracked.record.and_then(|record| queue.transactions.get(&record.v()));
         transaction.and_then(|transaction| transaction.ended).is_some_and(|t| faults.contains(&t))
     };
-    count("committed and delivered", COMMITTED, &|fate| ended_during_faults(fate) && !fate.deliveries.is_empty());
-    count("aborted and skipped", COMMITTED, &|fate| ended_during_faults(fate) && fate.is_hidden());
-    count("delayed by a header", ORDERED, &|fate| {
-        fate.deliveries.iter().any(|d| queue.sent.get(&d.v).is_some_and(|sent| sent.has_delay_header))
+    count("committed and delivered", COMMITTED, &|tracked| {
+        ended_during_faults(tracked) && !tracked.deliveries.is_empty()
+    });
+    count("aborted and skipped", COMMITTED, &|tracked| ended_during_faults(tracked) && tracked.is_hidden());
+    count("delayed by a header", ORDERED, &|tracked| {
+        tracked.deliveries.iter().any(|d| queue.sent.get(&d.v).is_some_and(|sent| sent.has_delay_header))
     });
     let contended = queue.key_pairs(ORDERED).into_iter().filter(|(earlier, later)| {
         let sent = later.deliveries.first().and_then(|delivery| queue.sent.get(&delivery.v));

@@ -4,7 +4,7 @@ use crate::history::{Offset, Time, Value};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// What happened.
+/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -31,7 +31,6 @@ pub enum Event {
 /// One delivery of one record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Delivery {
-    /// The share group.
     pub group: String,
     /// The partition.
     pub p: i32,
@@ -88,7 +87,6 @@ impl Redrive {
 /// A consumer's decision about a delivery.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Acknowledgement {
-    /// The decision.
     pub action: Action,
     /// A time before the request was sent.
     pub since: Time,
@@ -102,7 +100,7 @@ pub struct Acknowledgement {
 pub enum Action {
     /// Finishes the record.
     Accept,
-    /// Asks for another delivery.
+    /// Requests another delivery.
     Release,
     /// Sends the record to the dead-letter topic.
     Reject,
@@ -121,7 +119,6 @@ pub struct Stored {
     /// Whether a `read_committed` fetch skips it.
     #[serde(default)]
     pub is_aborted: bool,
-    /// The key.
     pub key: Option<String>,
     /// The whole value.
     pub value: String,

@@ -9,7 +9,7 @@ use std::ops::Range;
 /// A value that the producer sent.
 #[derive(Debug)]
 pub struct Sent {
-    /// When.
+    /// When it was sent.
     pub t: Time,
     /// The earliest delivery in the ordered group.
     pub due: Time,
@@ -22,22 +22,20 @@ pub struct Sent {
 /// A transaction of the producer.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// When the producer asked to commit it.
+    /// When the producer requested the commit.
     pub commit: Option<Time>,
     /// When the coordinator confirmed the commit, or else the abort.
     pub ended: Option<Time>,
 }
 
-/// What became of one offset in one group.
+/// Everything that happened to one offset in one group.
 #[derive(Debug, Default)]
-pub struct Fate<'a> {
+pub struct RecordHistory<'a> {
     /// Names it in a report.
     pub name: String,
-    /// The group.
     pub group: &'a str,
     /// The record, if the final read found it.
     pub record: Option<&'a Stored>,
-    /// In no particular order.
     pub deliveries: Vec<&'a Delivery>,
     /// Its copies in the dead-letter topic.
     pub dead_letters: Vec<&'a Stored>,
@@ -45,7 +43,7 @@ pub struct Fate<'a> {
     pub redrives: Vec<&'a Redrive>,
 }
 
-impl Fate<'_> {
+impl RecordHistory<'_> {
     /// From request to confirmation, the acknowledgements of these types that surely took effect.
     pub fn confirmed(&self, actions: &[Action]) -> Vec<Range<Time>> {
         let effective = self.deliveries.iter().filter_map(|delivery| {
@@ -111,26 +109,25 @@ impl Fate<'_> {
     }
 }
 
-/// All events.
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
-    /// By value.
+    /// The sent values.
     pub sent: BTreeMap<Value, Sent>,
-    /// By each of its values.
+    /// The transaction of each value.
     pub transactions: BTreeMap<Value, Transaction>,
-    /// In order.
+    /// The redrive requests, in order.
     pub redrives: Vec<&'a Redrive>,
-    /// With the process that recorded each.
+    /// Each delivery, with the process that recorded it.
     pub deliveries: Vec<(&'a str, &'a Delivery)>,
     /// The topic after healing, if it was read.
     pub log: Option<&'a [Stored]>,
     /// By group, partition and offset.
-    pub fates: BTreeMap<(&'a str, i32, Offset), Fate<'a>>,
+    pub histories: BTreeMap<(&'a str, i32, Offset), RecordHistory<'a>>,
 }
 
 impl<'a> Ledger<'a> {
-    /// Adds an event. Those of one process must come in order, and the log before the dead letters.
-    /// Call [`Self::link_redrives`] after the last.
+    /// Adds an event. The events of one process must come in order, and the log before the dead
+    /// letters. Call [`Self::link_redrives`] after the last.
     pub fn add(&mut self, t: Time, by: &'a str, event: &'a Event) {
         match event {
             &Event::Send { v, due, has_delay_header } => {
@@ -145,16 +142,16 @@ impl<'a> Ledger<'a> {
             Event::Redrive(redrive) => self.redrives.push(redrive),
             Event::Delivery(delivery) => {
                 self.deliveries.push((by, delivery));
-                self.fate(&delivery.group, delivery.p, delivery.o).deliveries.push(delivery);
+                self.tracked(&delivery.group, delivery.p, delivery.o).deliveries.push(delivery);
             }
             Event::Log { records } => self.log = Some(records),
             Event::DeadLetters { group, records } => {
                 for record in self.log.unwrap_or_default() {
-                    self.fate(group, record.p, record.o).record = Some(record);
+                    self.tracked(group, record.p, record.o).record = Some(record);
                 }
                 for letter in records {
                     let partition = letter.origin("partition").unwrap_or(-1);
-                    self.fate(group, partition, letter.origin("offset").unwrap_or(-1)).dead_letters.push(letter);
+                    self.tracked(group, partition, letter.origin("offset").unwrap_or(-1)).dead_letters.push(letter);
                 }
             }
         }
@@ -164,11 +161,11 @@ impl<'a> Ledger<'a> {
         values.clone().for_each(|v| change(self.transactions.entry(v).or_default()));
     }
 
-    /// Fills [`Fate::redrives`].
+    /// Fills [`RecordHistory::redrives`].
     pub fn link_redrives(&mut self) {
-        for fate in self.fates.values_mut().filter(|fate| fate.group == COMMITTED) {
-            let covers = |redrive: &&Redrive| fate.dead_letters.iter().any(|letter| redrive.covers(letter));
-            fate.redrives = self.redrives.iter().copied().filter(covers).collect();
+        for tracked in self.histories.values_mut().filter(|tracked| tracked.group == COMMITTED) {
+            let covers = |redrive: &&Redrive| tracked.dead_letters.iter().any(|letter| redrive.covers(letter));
+            tracked.redrives = self.redrives.iter().copied().filter(covers).collect();
         }
     }
 
@@ -191,20 +188,24 @@ impl<'a> Ledger<'a> {
         before.map(|(epoch, _)| epoch).max().is_some_and(|epoch| after.map(|(epoch, _)| epoch).min() == Some(epoch))
     }
 
-    fn fate(&mut self, group: &'a str, p: i32, o: Offset) -> &mut Fate<'a> {
-        let new = || Fate { name: format!("offset {o} of partition {p} in {group}"), group, ..Fate::default() };
-        self.fates.entry((group, p, o)).or_insert_with(new)
+    fn tracked(&mut self, group: &'a str, p: i32, o: Offset) -> &mut RecordHistory<'a> {
+        let new = || RecordHistory {
+            name: format!("offset {o} of partition {p} in {group}"),
+            group,
+            ..RecordHistory::default()
+        };
+        self.histories.entry((group, p, o)).or_insert_with(new)
     }
 
     /// Each record of a group, preceded by an earlier record of its key. Lists every such pair.
-    pub fn key_pairs(&self, group: &str) -> Vec<(&Fate<'a>, &Fate<'a>)> {
-        let mut by_key: HashMap<_, Vec<&Fate<'a>>> = HashMap::new();
+    pub fn key_pairs(&self, group: &str) -> Vec<(&RecordHistory<'a>, &RecordHistory<'a>)> {
+        let mut by_key: HashMap<_, Vec<&RecordHistory<'a>>> = HashMap::new();
         let mut pairs = Vec::new();
-        for fate in self.fates.values().filter(|fate| fate.group == group) {
-            let Some(Stored { p, key: Some(key), .. }) = fate.record else { continue };
+        for tracked in self.histories.values().filter(|tracked| tracked.group == group) {
+            let Some(Stored { p, key: Some(key), .. }) = tracked.record else { continue };
             let earlier = by_key.entry((p, key)).or_default();
-            pairs.extend(earlier.iter().map(|earlier| (*earlier, fate)));
-            earlier.push(fate);
+            pairs.extend(earlier.iter().map(|earlier| (*earlier, tracked)));
+            earlier.push(tracked);
         }
         pairs
     }

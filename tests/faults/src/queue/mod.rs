@@ -31,14 +31,14 @@ mod redrive;
 pub mod workers;
 
 pub use event::{Acknowledgement, Action, Delivery, Event, Redrive, Renewal, Stored};
-pub use ledger::{Fate, Ledger};
+pub use ledger::{Ledger, RecordHistory};
 
 use crate::exactly_once::Workload;
 use crate::history::Time;
 
 /// The topic that all groups consume.
 pub const TOPIC: &str = "faults-queue";
-/// Of that topic, and of the dead-letter topics.
+/// The partition count of that topic and of the dead-letter topics.
 pub const PARTITIONS: i32 = 3;
 /// The group with Rookery's extensions.
 pub const ORDERED: &str = "faults-ordered";
@@ -46,7 +46,6 @@ pub const ORDERED: &str = "faults-ordered";
 pub const UNORDERED: &str = "faults-unordered";
 /// The group with `read_committed` and redrives. The others also receive aborted records.
 pub const COMMITTED: &str = "faults-committed";
-/// All groups.
 pub const GROUPS: [&str; 3] = [ORDERED, UNORDERED, COMMITTED];
 /// A node setting that allows [`LOCK_MS`].
 pub const LOCK_SETTING: &str = "group.share.min.record.lock.duration.ms=1000";

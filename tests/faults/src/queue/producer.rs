@@ -4,7 +4,7 @@ use super::{Event, GROUP_DELAY_MS, MILLISECOND, PARTITIONS, TOPIC};
 use crate::history::{Clock, Journal, Op, Value, WRITER_STEP};
 use crate::producer_session::Session;
 use crate::reader;
-use crate::wire::Answer;
+use crate::wire::ProduceResult;
 use anyhow::{Context, Result, bail};
 use rookery_protocol::batch::RecordBatchBuilder;
 use std::ops::Range;
@@ -17,7 +17,7 @@ const KEY_LIFETIME: Value = 2 * BATCH_RECORDS * PARTITIONS as Value;
 /// Long enough to outlast a failover.
 const DELAY_MS_MAX: u64 = 6000;
 const TRANSACTION_BATCHES: Value = 2;
-/// A dirty read needs time to show.
+/// How long a transaction stays open, so that a dirty read has time to occur.
 const TRANSACTION_OPEN: Duration = Duration::from_millis(300);
 
 pub(super) struct Producer {
@@ -88,8 +88,8 @@ impl Producer {
         let batch = batch.build()?;
         reader::any(&[leader], |wire, deadline| {
             match wire.produce_batches(TOPIC, transactional_id, vec![(p, batch.clone())], deadline)?.remove(0) {
-                Answer::Written(_) => Ok(()),
-                Answer::Refused(error) => bail!("{error}"),
+                ProduceResult::Written(_) => Ok(()),
+                ProduceResult::Refused(error) => bail!("{error}"),
             }
         })?;
         values.try_for_each(|v| self.journal.write(Op::Queue(Event::Written { v })).map(drop))

@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::json;
 
-/// For each partition. A request for a growing backlog would never be confirmed as complete, least
-/// of all if its records are in the bucket.
+/// The most dead letters of one partition in a request. A request for a growing backlog would never
+/// be confirmed as complete, least of all if its records are in the bucket.
 const LETTERS_MAX: Offset = 20;
 
 #[derive(Deserialize)]

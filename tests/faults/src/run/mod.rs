@@ -1,4 +1,5 @@
-//! A run from start to verdict: cluster, clients, faults, healing, reading back, checking.
+//! Runs one fault test: starts the cluster and the clients, injects and heals faults, reads
+//! everything back, and checks the history.
 
 mod administration;
 mod mirror;
@@ -31,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-/// How many nodes.
+/// The number of nodes.
 pub const NODES: i32 = 3;
 /// The partition count of [`TOPIC`] and of the transactional and compacted topics.
 pub const PARTITIONS: i32 = 6;
@@ -43,15 +44,15 @@ const WARM: Duration = Duration::from_secs(5);
 /// reopen a store whose disk has failed several times.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a client may take to exit. A producer may retry its pending records for two minutes.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(150);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Up to this much of each progress check does not count toward the seconds of faults.
 const UNCOUNTED_CHECK_MAX: Duration = Duration::from_secs(10);
 
-/// What to run.
+/// The command-line options of a run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunArguments {
-    /// Seconds of faults
+    /// Duration of the faults, in seconds
     #[arg(long, env = "FAULTS_SECONDS", default_value_t = 300)]
     seconds: u64,
     /// Inject each chosen fault once, however long that takes; `all` then includes no mixtures
@@ -63,23 +64,23 @@ pub struct RunArguments {
     /// Also use tiering and two log directories, each unless a chosen fault rules it out
     #[arg(long, env = "COMBINED", value_parser = clap::builder::BoolishValueParser::new())]
     combined: bool,
-    /// Where the schedule comes from; a new one if not said
+    /// Seed of the fault schedule; random by default
     #[arg(long, env = "SEED")]
     seed: Option<u64>,
-    /// Which faults: names, groups, mix, all, none
+    /// Faults to inject: names, groups, mix, all or none
     #[arg(long, env = "FAULTS", value_delimiter = ',', default_value = "all")]
     faults: Vec<String>,
-    /// Which clients
+    /// Client libraries
     #[arg(long, env = "CLIENTS", value_delimiter = ',', value_enum, default_value = "librdkafka,java")]
     clients: Vec<Library>,
-    /// What the clients do
+    /// Workloads that the clients run
     #[arg(long, env = "WORKLOADS", value_delimiter = ',', value_enum)]
     #[arg(default_value = "plain,transactions,pipeline,compaction,queue,administration,mirror,schema")]
     workloads: Vec<Workload>,
-    /// Records a second, of all producers together
+    /// Records per second, of all producers together
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
-    /// Bytes of each record
+    /// Size of each record, in bytes
     #[arg(long, env = "RECORD_BYTES", default_value_t = RECORD_BYTES, value_parser = clap::value_parser!(u32).range(16..=500_000))]
     record_bytes: u32,
     /// Configs of the topics, such as durability=os
@@ -92,13 +93,13 @@ pub struct RunArguments {
     place: Place,
 }
 
-/// The binary and where things are kept.
+/// The options that all runs and measurements share: paths and node settings.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Place {
     /// The rookery binary
     #[arg(long, env = "ROOKERY", default_value = "target/release/rookery")]
     pub rookery: PathBuf,
-    /// Where the run is kept; a new directory under target/faults if not said
+    /// Directory for the run's files; by default a new one under target/faults
     #[arg(long, env = "RUN_DIR")]
     pub dir: Option<PathBuf>,
     /// A setting of every node, NAME=VALUE
@@ -110,7 +111,7 @@ pub struct Place {
     /// Keep the nodes' data
     #[arg(long, env = "KEEP", value_parser = clap::builder::BoolishValueParser::new())]
     pub keep: bool,
-    /// Where the client libraries are
+    /// The paths of the client libraries
     #[command(flatten)]
     pub runtimes: Runtimes,
 }
@@ -152,7 +153,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     }
     let needs_upgrade = |workload: &Workload| [Workload::Mirror, Workload::Schema].contains(workload);
     if chosen.iter().any(|kind| kind.need == Need::OldCluster) && arguments.workloads.iter().any(needs_upgrade) {
-        report::say("leaving out the mirror and schema workloads, which need a finalized upgrade");
+        report::print_line("leaving out the mirror and schema workloads, which need a finalized upgrade");
         arguments.workloads.retain(|workload| !needs_upgrade(workload));
     }
     let has_mirror = arguments.workloads.contains(&Workload::Mirror);
@@ -197,7 +198,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         (needs.contains(&Need::SecondDisks), "two log directories, "),
     ];
     let features: String = features.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
-    report::say(&format!("seed {seed}, {features}{length}, in {}", dir.display()));
+    report::print_line(&format!("seed {seed}, {features}{length}, in {}", dir.display()));
     let journal = Journal::create(&dir, "faults")?;
     let world = World {
         lab,
@@ -236,7 +237,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     run.faults(arguments, &mut schedule, &chosen)?;
     run.settle(is_tiered)?;
     if chosen.iter().any(|kind| kind.name == OLD_BACKUP) {
-        report::say("restoring every node from an old backup");
+        report::print_line("restoring every node from an old backup");
         restore_old_backups(&mut run.world)?;
     }
     run.journal.write(Op::Phase { name: Phase::End })?;
@@ -274,7 +275,7 @@ struct Run {
     receivers: Vec<Worker>,
     is_queue_draining: Arc<AtomicBool>,
     administration: Option<administration::Administration>,
-    /// Of the long-lived consumers of that workload.
+    /// Follows the long-lived consumers of the administration workload.
     progress: Progress,
     mirror: Option<mirror::Mirror>,
     schema: Option<schema::Schema>,
@@ -374,7 +375,7 @@ impl Run {
                 if missing.len() >= chosen.len() {
                     bail!("none of the chosen faults is available here");
                 }
-                // Avoid a busy loop while the schedule deals only unavailable faults.
+                // Avoid a busy loop while the schedule yields only unavailable faults.
                 self.world.stop.sleep(Duration::from_millis(10))?;
                 continue;
             }
@@ -394,7 +395,7 @@ impl Run {
         let name = turn.faults.iter().map(|k| k.name).collect::<Vec<_>>().join("+");
         self.injected += 1;
         let id = self.injected;
-        let tell = |journal: &Journal, phase, detail: String| {
+        let record_phase = |journal: &Journal, phase, detail: String| {
             journal.write(Op::Fault { id, name: name.clone(), phase, detail })
         };
         let began = Clock::now();
@@ -416,12 +417,12 @@ impl Run {
                     active.push(fault);
                 }
                 // The second fault of a mixture may have no node left to target.
-                Err(error) if n > 0 => report::say(&format!("      {} was not possible: {error:#}", kind.name)),
+                Err(error) if n > 0 => report::print_line(&format!("      {} was not possible: {error:#}", kind.name)),
                 Err(error) => return Err(error.context(format!("injecting {}", kind.name))),
             }
         }
         let detail = active.iter().map(|a| a.detail()).collect::<Vec<_>>().join("; ");
-        report::say(&format!("{id:>4}  {name}: {detail}"));
+        report::print_line(&format!("{id:>4}  {name}: {detail}"));
         self.world.stop.sleep(turn.hold / 2)?;
         if id % 2 == 1 {
             self.restart_source()?;
@@ -431,29 +432,29 @@ impl Run {
         for fault in &mut active {
             effects.push(fault.effect(&mut self.world)?);
         }
-        // One of a mixture may hide the other: a cut between dead nodes drops nothing.
+        // One fault of a mixture may hide the other: a cut between dead nodes drops no packets.
         if effects.iter().any(Option::is_some) {
-            let told = |(effect, kind): (Option<String>, &&Kind)| {
+            let describe_effect = |(effect, kind): (Option<String>, &&Kind)| {
                 effect.unwrap_or_else(|| {
                     let unseen = format!("{} was not seen to work", kind.name);
-                    report::say(&format!("      {unseen}"));
+                    report::print_line(&format!("      {unseen}"));
                     unseen
                 })
             };
-            let effect = effects.into_iter().zip(&turn.faults).map(told).collect::<Vec<_>>().join("; ");
-            tell(&self.journal, FaultPhase::Effect, effect)?;
+            let effect = effects.into_iter().zip(&turn.faults).map(describe_effect).collect::<Vec<_>>().join("; ");
+            record_phase(&self.journal, FaultPhase::Effect, effect)?;
         }
         // Heal in reverse order, except that faults that need the other nodes healthy come last.
         let (later, sooner): (Vec<_>, Vec<_>) = active.into_iter().rev().partition(|fault| fault.needs_the_others());
         for fault in sooner.into_iter().chain(later) {
             fault.heal(&mut self.world)?;
         }
-        let healed = tell(&self.journal, FaultPhase::Heal, String::new())?;
+        let healed = record_phase(&self.journal, FaultPhase::Heal, String::new())?;
         self.set_administration(Mode::Writing);
         let well = self.await_healthy()?;
         if well {
-            let normal = tell(&self.journal, FaultPhase::Normal, String::new())?;
-            report::say(&format!(
+            let normal = record_phase(&self.journal, FaultPhase::Normal, String::new())?;
+            report::print_line(&format!(
                 "      broken for {:.1} s, well again after {:.1} s",
                 seconds(healed - began),
                 seconds(normal - healed)
@@ -465,7 +466,7 @@ impl Run {
             .unexpected_exits()
             .into_iter()
             .chain(self.mirror.iter_mut().flat_map(|mirror| mirror.source.unexpected_exits()))
-            .chain(self.clients.iter_mut().filter_map(Client::deserted))
+            .chain(self.clients.iter_mut().filter_map(Client::unexpected_exit))
             .collect();
         if !gone.is_empty() {
             let detail = gone.join("; ");
@@ -511,15 +512,15 @@ impl Run {
         })
     }
 
-    /// Polls `trouble` until it reports nothing or `patience` ends. Records in the history, and
+    /// Polls `trouble` until it reports nothing or `timeout` ends. Records in the history, and
     /// returns, whether the condition was reached.
     fn wait_for(
         &mut self,
         what: &str,
-        patience: Duration,
+        timeout: Duration,
         mut trouble: impl FnMut(&mut Run) -> Result<Vec<String>>,
     ) -> Result<bool> {
-        let (since, end) = (Clock::now(), Instant::now() + patience);
+        let (since, end) = (Clock::now(), Instant::now() + timeout);
         loop {
             self.world.stop.check()?;
             let found = trouble(self).unwrap_or_else(|error| vec![format!("{error:#}")]);
@@ -527,7 +528,7 @@ impl Run {
             if reached || Instant::now() > end {
                 let detail = found.join("; ");
                 if !reached {
-                    report::say(&format!("      in vain for {} s: {what}: {detail}", patience.as_secs()));
+                    report::print_line(&format!("      in vain for {} s: {what}: {detail}", timeout.as_secs()));
                 }
                 self.journal.write(Op::Awaited { what: what.to_owned(), since, reached, detail })?;
                 return Ok(reached);
@@ -551,15 +552,15 @@ impl Run {
                 let leader = described.partitions.iter().find(|d| d.partition_index == p).map_or(-1, |d| d.leader_id);
                 let v = values.next().context("endless")?;
                 run.journal.write(Op::Send { p, v })?;
-                let answer = reader::any(&[leader], |wire, deadline| wire.produce(&topic, p, v, deadline));
-                match answer {
-                    Ok(crate::wire::Answer::Written(o)) => {
+                let response = reader::any(&[leader], |wire, deadline| wire.produce(&topic, p, v, deadline));
+                match response {
+                    Ok(crate::wire::ProduceResult::Written(o)) => {
                         run.journal.write(Op::Ack { v, p, o })?;
                         Ok(Vec::new())
                     }
                     other => {
                         let error = match other {
-                            Ok(crate::wire::Answer::Refused(error)) => error,
+                            Ok(crate::wire::ProduceResult::Refused(error)) => error,
                             Ok(other) => format!("{other:?}"),
                             Err(error) => format!("{error:#}"),
                         };
@@ -572,7 +573,7 @@ impl Run {
         Ok(())
     }
 
-    /// Values that no client uses, other ones at each call.
+    /// Returns new values at each call, which no client uses.
     fn own_values(&self) -> impl Iterator<Item = i64> + use<> {
         let since = i64::try_from(Clock::now() / 1_000_000).unwrap_or_default() % 1_000_000;
         (900 * crate::history::WRITER_STEP + since * 1000)..
@@ -582,7 +583,7 @@ impl Run {
     /// leaders.
     fn settle(&mut self, is_tiered: bool) -> Result<()> {
         self.journal.write(Op::Phase { name: Phase::Settle })?;
-        report::say("all is healed; reading everything back");
+        report::print_line("all is healed; reading everything back");
         Worker::stop_all(self.queue_writers.drain(..))?;
         self.set_administration(Mode::Writing);
         self.await_healthy()?;
@@ -644,7 +645,7 @@ impl Run {
         ending.iter_mut().for_each(Client::request_stop);
         for client in ending {
             let (what, since) = (format!("{} ends when asked", client.plan.name), Clock::now());
-            let ended = client.wait(CLIENT_PATIENCE, &self.world.stop);
+            let ended = client.wait(CLIENT_TIMEOUT, &self.world.stop);
             self.world.stop.check()?;
             let detail = ended.as_ref().err().map(|e| format!("{e:#}")).unwrap_or_default();
             self.journal.write(Op::Awaited { what, since, reached: ended.is_ok(), detail })?;
@@ -694,11 +695,11 @@ impl Run {
 }
 
 /// Creates a topic, and retries until every partition has a leader and a full ISR.
-pub fn create_topic(nodes: &[i32], topic: &str, replicas: &[Vec<i32>], patience: Duration, stop: &Stop) -> Result<()> {
-    let end = Instant::now() + patience;
+pub fn create_topic(nodes: &[i32], topic: &str, replicas: &[Vec<i32>], timeout: Duration, stop: &Stop) -> Result<()> {
+    let end = Instant::now() + timeout;
     loop {
-        let made = reader::any(nodes, |wire, deadline| wire.create_topic(topic, replicas, deadline));
-        let leads = made.and_then(|()| {
+        let created = reader::any(nodes, |wire, deadline| wire.create_topic(topic, replicas, deadline));
+        let leads = created.and_then(|()| {
             let (_, described) = reader::describe(nodes, topic)?;
             let all = described.partitions.len() == replicas.len()
                 && described.partitions.iter().all(|p| p.leader_id >= 0 && p.isr_nodes.len() == p.replica_nodes.len());

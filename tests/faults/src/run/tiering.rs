@@ -24,7 +24,7 @@ impl Run {
 
     /// The clients must have ended.
     pub(super) fn restore_and_read(&mut self, groups: &[String]) -> Result<()> {
-        report::say("wiping every node; restoring from the bucket");
+        report::print_line("wiping every node; restoring from the bucket");
         let nodes = self.world.nodes.ids();
         let offsets = |node: i32| -> Result<Vec<_>> {
             groups.iter().map(|group| reader::committed(&[node], group, TOPIC, PARTITIONS)).collect()
@@ -45,7 +45,7 @@ impl Run {
             let read = bucket::sum(&status["nodes"], "/requests/bytes_read");
             let summary = format!("{TOPIC} has {stored} bytes in the bucket, and the nodes have downloaded {read}");
             ensure!(stored > 0 && read >= stored, "{summary}");
-            report::say(&summary);
+            report::print_line(&summary);
             Ok(Vec::new())
         })
         .map(drop)

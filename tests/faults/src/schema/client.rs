@@ -18,7 +18,7 @@ const NEWEST: usize = 4;
 /// All clients move to a new shared subject after this many of their steps.
 const SHARED_SUBJECT_STEPS: Number = 100;
 
-/// What the clients know together.
+/// The acknowledged registrations, which all clients share.
 #[derive(Default)]
 pub struct Acknowledged {
     /// In the order of their first acknowledgement.
@@ -38,19 +38,19 @@ impl Shared {
     }
 }
 
-/// Sends its changes to one node.
+/// A client that sends its changes to one node.
 pub struct Client {
     journal: Journal,
     node: i32,
     shared: Shared,
     steps: Number,
-    /// Counts the own subjects that it has left.
+    /// The number of its own subjects that it has abandoned.
     abandoned: usize,
 }
 
-/// What a client does with a new version of its own subject.
+/// The state in which a client leaves a new version of its own subject.
 #[derive(Clone, Copy)]
-enum Fate {
+enum FinalState {
     Live,
     SoftDeleted,
     PermanentlyDeleted,
@@ -72,8 +72,8 @@ impl Client {
         self.steps += 1;
         let schema = Number::from(self.node) * WRITER_STEP + self.steps;
         let changed = match self.steps % 4 {
-            0 => self.change_own(schema, Fate::PermanentlyDeleted),
-            2 => self.change_own(schema, if rand::random() { Fate::SoftDeleted } else { Fate::Live }),
+            0 => self.change_own(schema, FinalState::PermanentlyDeleted),
+            2 => self.change_own(schema, if rand::random() { FinalState::SoftDeleted } else { FinalState::Live }),
             _ => self.change_shared(schema),
         };
         let mut results = vec![changed];
@@ -108,12 +108,14 @@ impl Client {
         first.map(drop)
     }
 
-    fn change_own(&mut self, schema: Number, fate: Fate) -> Result<()> {
+    fn change_own(&mut self, schema: Number, final_state: FinalState) -> Result<()> {
         let subject = format!("faults-own-{}-{}", self.node, self.abandoned);
-        let result = self.register(self.node, &subject, schema).and_then(|registered| match fate {
-            Fate::Live => Ok(()),
-            Fate::SoftDeleted => self.delete(&registered, false),
-            Fate::PermanentlyDeleted => self.delete(&registered, false).and_then(|()| self.delete(&registered, true)),
+        let result = self.register(self.node, &subject, schema).and_then(|registered| match final_state {
+            FinalState::Live => Ok(()),
+            FinalState::SoftDeleted => self.delete(&registered, false),
+            FinalState::PermanentlyDeleted => {
+                self.delete(&registered, false).and_then(|()| self.delete(&registered, true))
+            }
         });
         self.abandoned += usize::from(result.is_err());
         result

@@ -1,4 +1,4 @@
-//! Counts the cases that the schemas' checkers had. A run in which any count is zero cannot pass.
+//! Counts the cases that the schema checkers have covered. A run with a count of zero cannot pass.
 
 use super::Event;
 use crate::exactly_once::Workload;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Identifies a schema's text; -1 for a text that no client has sent.
 pub type Number = Value;
 
-/// What happened.
+/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -27,7 +27,6 @@ pub struct Registered {
     pub schema: Number,
     /// The subject of the request.
     pub subject: String,
-    /// The number of the version.
     pub version: i32,
     /// The id of the schema.
     pub id: i32,

@@ -15,10 +15,9 @@ pub struct Deletion {
     pub permanent: Option<Time>,
 }
 
-/// Each time is that of the event's line.
+/// All events. Each time is when the event's line was written.
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
-    /// All events.
     pub events: Vec<(Time, &'a Event)>,
     /// Every version that a registration or a lookup returned.
     pub versions: Vec<(Time, &'a Registered)>,

@@ -210,14 +210,15 @@ impl World {
 
     fn is_settled(&self) -> bool {
         let clients = || self.clients.iter().flatten();
-        let wanted = |client: &Client| self.fixture.partitions(&client.subscribed());
-        let is_done = |client: &Client| client.owned() == client.assigned && client.assigned.is_subset(&wanted(client));
+        let subscription = |client: &Client| self.fixture.partitions(&client.subscribed());
+        let is_done =
+            |client: &Client| client.owned() == client.assigned && client.assigned.is_subset(&subscription(client));
         let count = clients().count();
         let uses_consumer_protocol = clients().any(|client| client.protocol == Protocol::Consumer);
         self.sizes() == (if uses_consumer_protocol { (0, count) } else { (count, 0) })
             && self.group().is_none_or(ConsumerGroup::is_stable)
             && clients().all(is_done)
-            && clients().flat_map(Client::owned).collect::<Partitions>() == clients().flat_map(wanted).collect()
+            && clients().flat_map(Client::owned).collect::<Partitions>() == clients().flat_map(subscription).collect()
     }
 }
 

@@ -55,8 +55,8 @@ fn every_subscribed_partition_goes_to_exactly_one_subscriber() {
         assert!(members.iter().zip(&shares).all(|(member, share)| share.is_subset(&subscribed(&f, member))));
         let mut assigned: Vec<_> = shares.into_iter().flatten().collect();
         assigned.sort();
-        let wanted: Partitions = members.iter().flat_map(|member| subscribed(&f, member)).collect();
-        assert!(assigned.iter().eq(&wanted), "seed {seed}");
+        let subscription: Partitions = members.iter().flat_map(|member| subscribed(&f, member)).collect();
+        assert!(assigned.iter().eq(&subscription), "seed {seed}");
     }
 }
 
@@ -83,9 +83,9 @@ fn uniform_balances_different_subscriptions_and_then_moves_nothing() {
         let mut members = random_group(&f, seed, 0.5);
         let shares = Assignor::Uniform.assign(&members, &f.bench.image.topics);
         for (member, share) in members.iter_mut().zip(&shares) {
-            let wanted = subscribed(&f, member);
+            let subscription = subscribed(&f, member);
             let mut larger = shares.iter().filter(|other| other.len() > share.len() + 1);
-            assert!(larger.all(|other| other.is_disjoint(&wanted)), "seed {seed}");
+            assert!(larger.all(|other| other.is_disjoint(&subscription)), "seed {seed}");
             member.previous = Arc::new(share.clone());
         }
         assert_eq!(Assignor::Uniform.assign(&members, &f.bench.image.topics), shares, "seed {seed}");

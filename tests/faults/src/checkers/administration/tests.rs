@@ -1,8 +1,8 @@
-//! Each test has a history with an anomaly, and the closest ones without.
+//! Tests the administration checkers, each on a history with an anomaly and on similar valid ones.
 
 use crate::administration::{Batch, Confirmation, Deletion, Event, Log, Partition};
 use crate::checkers::all;
-use crate::checkers::hand_made::Story;
+use crate::checkers::testing::HistoryBuilder;
 use crate::facts::Facts;
 use crate::history::{Offset, Op, Value};
 use std::ops::Range;
@@ -16,8 +16,8 @@ fn partition(id: u128) -> Partition {
 }
 
 /// Topic id 1, with the values 100 to 105 acknowledged at the offsets 0 to 5.
-fn written() -> Story {
-    Story::default().batch(1, 100..103, Some(0)).batch(1, 103..106, Some(3))
+fn written() -> HistoryBuilder {
+    HistoryBuilder::default().batch(1, 100..103, Some(0)).batch(1, 103..106, Some(3))
 }
 
 /// A final read of topic id 1 with part of those values.
@@ -32,7 +32,7 @@ fn successor(rows: &[(Offset, Value)]) -> Log {
     Log { partition: partition(2), rows: rows.to_vec(), ..log(offsets) }
 }
 
-impl Story {
+impl HistoryBuilder {
     fn operator(self, event: Event) -> Self {
         self.by("operator", Op::Administration(event))
     }
@@ -82,18 +82,18 @@ fn a_log_may_start_at_the_requested_offset_and_no_later() {
 
 #[test]
 fn a_deletion_with_an_unknown_outcome_may_happen_or_not() {
-    let story = written().delete_records(4, None).read_log(log(0..6)).read_log(log(4..6));
-    assert_eq!(story.anomaly_names(), CLEAN);
+    let builder = written().delete_records(4, None).read_log(log(0..6)).read_log(log(4..6));
+    assert_eq!(builder.anomaly_names(), CLEAN);
 }
 
 #[test]
 fn only_a_deletion_with_an_unknown_outcome_can_reach_the_next_topic() {
-    let story = |confirmed| {
+    let builder = |confirmed| {
         let recreated = written().delete_records(1, confirmed).delete_topic(true).batch(2, 200..202, Some(0));
         recreated.read_log(successor(&[(1, 201)])).anomaly_names()
     };
-    assert_eq!(story(None), CLEAN);
-    assert_eq!(story(CONFIRMED), ["admin-lost"]);
+    assert_eq!(builder(None), CLEAN);
+    assert_eq!(builder(CONFIRMED), ["admin-lost"]);
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn an_offset_has_one_value_in_each_incarnation() {
 
 #[test]
 fn a_group_has_the_offset_of_its_last_reset_or_deletion() {
-    let reset = || Story::default().read_group(-1).change_group(7, true);
+    let reset = || HistoryBuilder::default().read_group(-1).change_group(7, true);
     assert_eq!(reset().read_group(7).change_group(-1, true).read_group(-1).anomaly_names(), CLEAN);
     assert_eq!(reset().change_group(8, false).read_group(7).read_group(8).anomaly_names(), CLEAN);
     assert_eq!(reset().read_group(-1).anomaly_names(), ["wrong-group-offset"]);

@@ -1,5 +1,7 @@
+//! Tests the mirror checkers on small histories.
+
 use super::*;
-use crate::checkers::hand_made::Story;
+use crate::checkers::testing::HistoryBuilder;
 use crate::exactly_once::Workload;
 use crate::history::Op;
 use crate::mirror::{Commit, Event, GroupOffset, Write};
@@ -9,7 +11,7 @@ const PARTITION: Partition = Partition { set: 1, topic: 0, p: 0 };
 const SIBLING: Partition = Partition { set: 1, topic: 1, p: 0 };
 
 /// Each event happens after the previous one has ended.
-impl Story {
+impl HistoryBuilder {
     fn mirror(self, event: Event) -> Self {
         self.by("mirror", Op::Mirror(event))
     }
@@ -32,8 +34,8 @@ impl Story {
         let outcome = Outcome::Written(0);
         let write =
             Write { side: Side::Source, partition: PARTITION, values: 1..2, transaction: Some(1), since: 0, outcome };
-        let story = self.mirror(Event::Write(write));
-        decision.into_iter().fold(story, |story, commit| story.mirror(Event::Decide { transaction: 1, commit }))
+        let builder = self.mirror(Event::Write(write));
+        decision.into_iter().fold(builder, |builder, commit| builder.mirror(Event::Decide { transaction: 1, commit }))
     }
 
     fn mirror_log(self, side: Side, rows: &[(Offset, Value)], hidden: &[Offset]) -> Self {
@@ -64,8 +66,8 @@ impl Story {
     }
 }
 
-fn one_record() -> Story {
-    Story::default().on_source(1, Outcome::Written(0))
+fn one_record() -> HistoryBuilder {
+    HistoryBuilder::default().on_source(1, Outcome::Written(0))
 }
 
 #[test]
@@ -80,33 +82,36 @@ fn a_missing_or_shifted_record_is_lost() {
     let expected = ["faults-mirror-1.0-0 on leader 1 lacks w0/1 at offset 0"];
     assert_eq!(one_record().both_logs(&[], &[]).found(lost), expected);
     assert_eq!(one_record().both_logs(&[(0, 1)], &[(1, 1)]).found(lost), expected);
-    assert_eq!(Story::default().on_source(1, Outcome::Unknown).both_logs(&[(0, 1)], &[]).found(lost), expected);
-    assert_eq!(Story::default().on_copy(1, Outcome::Written(0)).both_logs(&[], &[]).found(lost), expected);
+    assert_eq!(
+        HistoryBuilder::default().on_source(1, Outcome::Unknown).both_logs(&[(0, 1)], &[]).found(lost),
+        expected
+    );
+    assert_eq!(HistoryBuilder::default().on_copy(1, Outcome::Written(0)).both_logs(&[], &[]).found(lost), expected);
 }
 
 #[test]
 fn a_record_that_was_not_written_there_is_a_phantom() {
-    let with_second = |story: Story| story.both_logs(&[(0, 1)], &[(0, 1), (1, 2)]).found(phantom);
+    let with_second = |builder: HistoryBuilder| builder.both_logs(&[(0, 1)], &[(0, 1), (1, 2)]).found(phantom);
     let expected = ["faults-mirror-1.0-0 on leader 1 has w0/2 at offset 1"];
     assert_eq!(with_second(one_record().promoted()), expected);
     assert_eq!(with_second(one_record().promoted().on_source(2, Outcome::Unknown)), expected);
     assert_eq!(with_second(one_record().promoted().on_copy(2, Outcome::Refused)), expected);
     assert_eq!(with_second(one_record().promoted().batch_to(Side::Local, SIBLING, 2, Outcome::Unknown)), expected);
     assert_eq!(with_second(one_record().on_copy(2, Outcome::Unknown)), expected);
-    let twice = Story::default().on_copy(2, Outcome::Written(0)).both_logs(&[], &[(0, 2), (1, 2)]);
+    let twice = HistoryBuilder::default().on_copy(2, Outcome::Written(0)).both_logs(&[], &[(0, 2), (1, 2)]);
     assert_eq!(twice.found(phantom), expected);
 }
 
 #[test]
 fn a_transaction_has_the_outcome_that_it_had_on_the_source() {
-    let count = |story: Story, source: &[Offset], local: &[Offset]| {
-        story
+    let count = |builder: HistoryBuilder, source: &[Offset], local: &[Offset]| {
+        builder
             .mirror_log(Side::Source, &[(0, 1)], source)
             .mirror_log(Side::Local, &[(0, 1)], local)
             .found(visibility)
             .len()
     };
-    let decided = |decision| Story::default().source_transaction(decision);
+    let decided = |decision| HistoryBuilder::default().source_transaction(decision);
     for decision in [None, Some(false), Some(true)] {
         assert_eq!(count(decided(decision), &[0], &[]), 1);
         assert_eq!(count(decided(decision), &[0], &[0]), 0);
@@ -119,7 +124,7 @@ fn a_transaction_has_the_outcome_that_it_had_on_the_source() {
 
 #[test]
 fn a_copied_offset_may_be_old_but_not_ahead() {
-    let committed = || Story::default().source_commit(3, true).source_commit(6, true);
+    let committed = || HistoryBuilder::default().source_commit(3, true).source_commit(6, true);
     committed().copied_offset(-1, 0).copied_offset(3, 3).copied_offset(6, 9).is_clean();
     assert_eq!(
         committed().copied_offset(9, 9).source_commit(9, true).found(offset),
@@ -133,7 +138,8 @@ fn a_copied_offset_may_be_old_but_not_ahead() {
 
 #[test]
 fn a_copied_offset_is_exact_after_a_promotion() {
-    let promoted = || Story::default().source_commit(3, true).source_commit(6, true).source_commit(9, false).promoted();
+    let promoted =
+        || HistoryBuilder::default().source_commit(3, true).source_commit(6, true).source_commit(9, false).promoted();
     promoted().copied_offset(6, 9).copied_offset(9, 9).is_clean();
     assert_eq!(promoted().copied_offset(3, 9).copied_offset(-1, 9).found(offset).len(), 2);
 }
@@ -141,23 +147,23 @@ fn a_copied_offset_is_exact_after_a_promotion() {
 #[test]
 fn a_promotion_of_one_topic_of_a_set_is_torn() {
     for states in [["promoting", "mirroring"], ["promoting", "switching"], ["mirroring", "promoted"]] {
-        assert_eq!(Story::default().topic_states(states).found(torn_promotion).len(), 1, "{states:?}");
+        assert_eq!(HistoryBuilder::default().topic_states(states).found(torn_promotion).len(), 1, "{states:?}");
     }
-    Story::default().topic_states(["stopped", "mirroring"]).topic_states(["switching", "promoted"]).is_clean();
+    HistoryBuilder::default().topic_states(["stopped", "mirroring"]).topic_states(["switching", "promoted"]).is_clean();
 }
 
 #[test]
 fn the_source_accepts_no_write_after_a_switch() {
     let expected = ["the source accepted a write to the promoted faults-mirror-1.0-0"];
     assert_eq!(one_record().promoted().on_source(2, Outcome::Written(1)).found(fence_lost), expected);
-    let sibling_switched = Story::default().batch_to(Side::Local, SIBLING, 1, Outcome::Written(0));
+    let sibling_switched = HistoryBuilder::default().batch_to(Side::Local, SIBLING, 1, Outcome::Written(0));
     assert_eq!(sibling_switched.on_source(2, Outcome::Written(0)).found(fence_lost), expected);
 }
 
 #[test]
 fn a_cancelled_promotion_leaves_no_topic_fenced() {
     let one_lifted = || one_record().mirror(Event::Cancelled { set: 1 }).on_source(2, Outcome::Written(1));
-    let left = |story: Story| story.by("faults", Op::Phase { name: Phase::End }).found(fence_left).len();
+    let left = |builder: HistoryBuilder| builder.by("faults", Op::Phase { name: Phase::End }).found(fence_left).len();
     assert_eq!(left(one_lifted().batch_to(Side::Source, SIBLING, 3, Outcome::Refused)), 1);
     assert_eq!(left(one_lifted().batch_to(Side::Source, SIBLING, 3, Outcome::Written(0))), 0);
 }
@@ -165,9 +171,9 @@ fn a_cancelled_promotion_leaves_no_topic_fenced() {
 #[test]
 fn a_run_is_invalid_without_a_promotion_during_the_faults() {
     let lacks_promotion = |name: Phase| {
-        let mut story = Story::default().by("faults", Op::Phase { name }).promoted();
-        story.history.header.workloads = vec![Workload::Mirror];
-        let Verdict::Invalid(why) = judge(&Facts::of(&story.history), &[]) else { panic!("it is incomplete") };
+        let mut builder = HistoryBuilder::default().by("faults", Op::Phase { name }).promoted();
+        builder.history.header.workloads = vec![Workload::Mirror];
+        let Verdict::Invalid(why) = judge(&Facts::of(&builder.history), &[]) else { panic!("it is incomplete") };
         why.contains(&"no promotions".to_owned())
     };
     assert!(!lacks_promotion(Phase::Faults));

@@ -1,6 +1,7 @@
-//! Histories by hand. Times are in milliseconds, and each value is at the offset of its number.
+//! Tests the queue checkers on small histories. Times are in milliseconds, and the value `n` is at
+//! offset `n`.
 
-use crate::checkers::hand_made::Story;
+use crate::checkers::testing::HistoryBuilder;
 use crate::exactly_once::Workload;
 use crate::facts::Facts;
 use crate::history::{FaultPhase, Offset, Op, Time};
@@ -25,7 +26,7 @@ fn letter(o: Offset, count: i16) -> Stored {
     letter
 }
 
-fn got(o: Offset, during: Range<Time>) -> Delivery {
+fn delivered(o: Offset, during: Range<Time>) -> Delivery {
     let since = during.start * MILLISECOND;
     let until = during.end * MILLISECOND;
     Delivery {
@@ -43,8 +44,8 @@ fn got(o: Offset, during: Range<Time>) -> Delivery {
 }
 
 /// A delivery of offset 0 in the group that reads committed records and is redriven.
-fn got_committed(during: Range<Time>) -> Delivery {
-    Delivery { group: COMMITTED.into(), ..got(0, during) }
+fn committed_delivery(during: Range<Time>) -> Delivery {
+    Delivery { group: COMMITTED.into(), ..delivered(0, during) }
 }
 
 impl Delivery {
@@ -66,11 +67,13 @@ impl Delivery {
     }
 }
 
-fn story<const N: usize>(deliveries: [Delivery; N]) -> Story {
-    deliveries.into_iter().fold(Story::default(), |story, delivery| story.queue(Event::Delivery(delivery)))
+fn history_with<const N: usize>(deliveries: [Delivery; N]) -> HistoryBuilder {
+    deliveries
+        .into_iter()
+        .fold(HistoryBuilder::default(), |history_with, delivery| history_with.queue(Event::Delivery(delivery)))
 }
 
-impl Story {
+impl HistoryBuilder {
     fn queue(self, event: Event) -> Self {
         self.by("http", Op::Queue(event))
     }
@@ -131,33 +134,33 @@ impl Story {
 
 #[test]
 fn a_record_must_end_accepted_or_dead_lettered() {
-    story([]).ends(1, &[]).has(&["queue-lost"]);
-    story([got(0, 1..2).confirmed(Release, 3)]).ends(1, &[]).has(&["queue-lost"]);
-    story([got(0, 1..2).confirmed(Reject, 3)]).ends(1, &[]).has(&["queue-lost"]);
-    story([got(0, 1..2).confirmed(Accept, 3)]).ends(1, &[]).is_clean();
-    story([]).ends(1, &[letter(0, DELIVERY_LIMIT)]).is_clean();
+    history_with([]).ends(1, &[]).has(&["queue-lost"]);
+    history_with([delivered(0, 1..2).confirmed(Release, 3)]).ends(1, &[]).has(&["queue-lost"]);
+    history_with([delivered(0, 1..2).confirmed(Reject, 3)]).ends(1, &[]).has(&["queue-lost"]);
+    history_with([delivered(0, 1..2).confirmed(Accept, 3)]).ends(1, &[]).is_clean();
+    history_with([]).ends(1, &[letter(0, DELIVERY_LIMIT)]).is_clean();
 }
 
 #[test]
 fn an_unknown_accept_counts_unless_it_must_have_failed() {
-    let unknown = || got(0, 1..2).unknown(Accept, 3);
-    story([unknown()]).ends(1, &[]).is_clean();
-    story([unknown(), got(0, 5..6)]).ends(1, &[]).has(&["queue-lost"]);
-    story([unknown().by_member(), got(0, 5..6)]).ends(1, &[]).is_clean();
-    story([unknown().by_member(), got(0, 5..6).confirmed(Reject, 7)]).ends(1, &[]).has(&["queue-lost"]);
+    let unknown = || delivered(0, 1..2).unknown(Accept, 3);
+    history_with([unknown()]).ends(1, &[]).is_clean();
+    history_with([unknown(), delivered(0, 5..6)]).ends(1, &[]).has(&["queue-lost"]);
+    history_with([unknown().by_member(), delivered(0, 5..6)]).ends(1, &[]).is_clean();
+    history_with([unknown().by_member(), delivered(0, 5..6).confirmed(Reject, 7)]).ends(1, &[]).has(&["queue-lost"]);
 }
 
 #[test]
 fn written_and_delivered_values_must_be_in_the_topic() {
-    story([]).due(0).ends(0, &[]).is_clean();
-    story([]).due(0).queue(Event::Written { v: 0 }).ends(0, &[]).has(&["queue-lost"]);
-    story([got(0, 1..2)]).ends(0, &[]).has(&["queue-phantom"]);
-    story([Delivery { v: 9, ..got(0, 1..2).confirmed(Accept, 3) }]).ends(1, &[]).has(&["queue-phantom"]);
+    history_with([]).due(0).ends(0, &[]).is_clean();
+    history_with([]).due(0).queue(Event::Written { v: 0 }).ends(0, &[]).has(&["queue-lost"]);
+    history_with([delivered(0, 1..2)]).ends(0, &[]).has(&["queue-phantom"]);
+    history_with([Delivery { v: 9, ..delivered(0, 1..2).confirmed(Accept, 3) }]).ends(1, &[]).has(&["queue-phantom"]);
 }
 
 #[test]
 fn every_copy_of_a_dead_letter_must_be_whole() {
-    let with = |second| story([got(0, 1..2).unknown(Reject, 3)]).ends(1, &[letter(0, 1), second]);
+    let with = |second| history_with([delivered(0, 1..2).unknown(Reject, 3)]).ends(1, &[letter(0, 1), second]);
     with(letter(0, 1)).is_clean();
     with(Stored { key: None, ..letter(0, 1) }).has(&["wrong-dead-letter"]);
     with(Stored { value: "0.".into(), ..letter(0, 1) }).has(&["wrong-dead-letter"]);
@@ -167,42 +170,44 @@ fn every_copy_of_a_dead_letter_must_be_whole() {
 
 #[test]
 fn a_dead_letter_needs_a_cause() {
-    story([got(0, 1..2)]).ends(1, &[letter(0, DELIVERY_LIMIT - 1)]).has(&["wrong-dead-letter"]);
-    story([got(0, 1..2).confirmed(Accept, 3)]).ends(1, &[letter(0, DELIVERY_LIMIT)]).has(&["wrong-dead-letter"]);
+    history_with([delivered(0, 1..2)]).ends(1, &[letter(0, DELIVERY_LIMIT - 1)]).has(&["wrong-dead-letter"]);
+    history_with([delivered(0, 1..2).confirmed(Accept, 3)])
+        .ends(1, &[letter(0, DELIVERY_LIMIT)])
+        .has(&["wrong-dead-letter"]);
 }
 
 #[test]
 fn a_finished_record_reaches_only_requests_that_were_already_sent() {
     for action in [Accept, Reject] {
-        let finished = || got(0, 1..2).confirmed(action, 3);
-        story([finished(), got(0, 5..6)]).has(&["queue-returned"]);
-        story([finished(), got(0, 0..6).confirmed(Release, 7)]).has(&["queue-returned"]);
-        story([finished(), finished()]).has(&["queue-returned"]);
-        story([finished(), got(0, 0..6).unknown(Accept, 7)]).is_clean();
-        story([got(0, 1..2).unknown(action, 3), got(0, 5..6)]).is_clean();
+        let finished = || delivered(0, 1..2).confirmed(action, 3);
+        history_with([finished(), delivered(0, 5..6)]).has(&["queue-returned"]);
+        history_with([finished(), delivered(0, 0..6).confirmed(Release, 7)]).has(&["queue-returned"]);
+        history_with([finished(), finished()]).has(&["queue-returned"]);
+        history_with([finished(), delivered(0, 0..6).unknown(Accept, 7)]).is_clean();
+        history_with([delivered(0, 1..2).unknown(action, 3), delivered(0, 5..6)]).is_clean();
     }
 }
 
 #[test]
 fn a_members_late_acknowledgement_of_a_finished_record_may_be_confirmed() {
-    let late = |action| got(0, 1..2).by_member().confirmed(action, 9);
+    let late = |action| delivered(0, 1..2).by_member().confirmed(action, 9);
     for action in [Accept, Release, Reject] {
-        story([late(action), got(0, 5..6).confirmed(Accept, 7)]).ends(1, &[]).is_clean();
-        story([late(action)]).ends(1, &[letter(0, DELIVERY_LIMIT)]).is_clean();
+        history_with([late(action), delivered(0, 5..6).confirmed(Accept, 7)]).ends(1, &[]).is_clean();
+        history_with([late(action)]).ends(1, &[letter(0, DELIVERY_LIMIT)]).is_clean();
     }
-    story([late(Accept), got(0, 5..6).unknown(Accept, 7), got(0, 11..12)]).has(&["queue-returned"]);
+    history_with([late(Accept), delivered(0, 5..6).unknown(Accept, 7), delivered(0, 11..12)]).has(&["queue-returned"]);
 }
 
 #[test]
 fn a_delay_holds_in_the_ordered_group() {
-    story([got(0, 1..90)]).due(100).has(&["queue-early"]);
-    story([got(0, 1..100)]).due(100).is_clean();
-    story([Delivery { group: UNORDERED.into(), ..got(0, 1..90) }]).due(100).is_clean();
+    history_with([delivered(0, 1..90)]).due(100).has(&["queue-early"]);
+    history_with([delivered(0, 1..100)]).due(100).is_clean();
+    history_with([Delivery { group: UNORDERED.into(), ..delivered(0, 1..90) }]).due(100).is_clean();
 }
 
 #[test]
 fn only_a_clock_fault_during_the_wait_excuses_an_early_record() {
-    let under = |name| story([got(0, 1..90)]).fault(name, FaultPhase::Inject);
+    let under = |name| history_with([delivered(0, 1..90)]).fault(name, FaultPhase::Inject);
     under("kill-leader+clock-strobe").due(100).is_clean();
     under("pause-leader").due(100).has(&["queue-early"]);
     under("clock-leader").fault("clock-leader", FaultPhase::Heal).due(100).has(&["queue-early"]);
@@ -210,37 +215,39 @@ fn only_a_clock_fault_during_the_wait_excuses_an_early_record() {
 
 #[test]
 fn a_confirmed_release_starts_the_backoff() {
-    let released = || got(0, 1..2).confirmed(Release, 3);
-    story([released(), got(0, 5..6)]).has(&["queue-early"]);
-    story([released(), got(0, 5..6).by_member().confirmed(Accept, 7)]).has(&["queue-early"]);
-    story([released(), got(0, 5..1503)]).is_clean();
-    story([released(), got(0, 0..6)]).is_clean();
-    story([got(0, 1..2).unknown(Release, 3), got(0, 5..6)]).is_clean();
+    let released = || delivered(0, 1..2).confirmed(Release, 3);
+    history_with([released(), delivered(0, 5..6)]).has(&["queue-early"]);
+    history_with([released(), delivered(0, 5..6).by_member().confirmed(Accept, 7)]).has(&["queue-early"]);
+    history_with([released(), delivered(0, 5..1503)]).is_clean();
+    history_with([released(), delivered(0, 0..6)]).is_clean();
+    history_with([delivered(0, 1..2).unknown(Release, 3), delivered(0, 5..6)]).is_clean();
 }
 
 #[test]
 fn a_receipt_is_stale_after_another_delivery() {
-    story([got(0, 1..2).confirmed(Accept, 9), got(0, 3..4)]).has(&["locked-twice"]);
-    story([got(0, 1..2).unknown(Accept, 9), got(0, 3..4)]).is_clean();
-    story([got(0, 1..2).confirmed(Accept, 9), got(0, 0..4)]).is_clean();
-    story([got(0, 1..2).by_member().confirmed(Accept, 9), got(0, 3..4)]).is_clean();
+    history_with([delivered(0, 1..2).confirmed(Accept, 9), delivered(0, 3..4)]).has(&["locked-twice"]);
+    history_with([delivered(0, 1..2).unknown(Accept, 9), delivered(0, 3..4)]).is_clean();
+    history_with([delivered(0, 1..2).confirmed(Accept, 9), delivered(0, 0..4)]).is_clean();
+    history_with([delivered(0, 1..2).by_member().confirmed(Accept, 9), delivered(0, 3..4)]).is_clean();
 }
 
 #[test]
 fn a_record_waits_for_the_earlier_records_of_its_key() {
-    let after = |first| story([first, got(1, 0..5).confirmed(Accept, 20)]);
-    after(got(0, 1..2).unknown(Accept, 3)).ends(2, &[]).is_clean();
-    after(got(0, 1..2).unknown(Accept, 6)).ends(2, &[]).has(&["key-order"]);
-    after(got(0, 1..2).confirmed(Reject, 6)).ends(2, &[letter(0, 1)]).has(&["key-order"]);
-    after(got(0, 6..7)).ends(2, &[letter(0, DELIVERY_LIMIT)]).has(&["key-order"]);
-    after(got(0, 1..7)).ends(2, &[letter(0, DELIVERY_LIMIT)]).is_clean();
+    let after = |first| history_with([first, delivered(1, 0..5).confirmed(Accept, 20)]);
+    after(delivered(0, 1..2).unknown(Accept, 3)).ends(2, &[]).is_clean();
+    after(delivered(0, 1..2).unknown(Accept, 6)).ends(2, &[]).has(&["key-order"]);
+    after(delivered(0, 1..2).confirmed(Reject, 6)).ends(2, &[letter(0, 1)]).has(&["key-order"]);
+    after(delivered(0, 6..7)).ends(2, &[letter(0, DELIVERY_LIMIT)]).has(&["key-order"]);
+    after(delivered(0, 1..7)).ends(2, &[letter(0, DELIVERY_LIMIT)]).is_clean();
 }
 
 #[test]
 fn a_renewed_lock_lasts_until_it_expires_or_is_acknowledged() {
     let expires = 3000 + LOCK_MS;
-    let with = |ack, other| story([got(0, 1..2).renewed(3000).unknown(Accept, ack), got(0, other)]).written_around(0);
-    let ignored = |story: Story| story.found(super::renewal_ignored).len();
+    let with = |ack, other| {
+        history_with([delivered(0, 1..2).renewed(3000).unknown(Accept, ack), delivered(0, other)]).written_around(0)
+    };
+    let ignored = |history_with: HistoryBuilder| history_with.found(super::renewal_ignored).len();
     assert_eq!(ignored(with(6000, 4000..5000)), 1);
     assert_eq!(ignored(with(9000, 4000..expires - 10)), 1);
     assert_eq!(ignored(with(9000, 4000..expires)), 0);
@@ -250,8 +257,8 @@ fn a_renewed_lock_lasts_until_it_expires_or_is_acknowledged() {
 
 #[test]
 fn a_renewed_lock_may_end_with_the_leader_epoch_or_a_members_connection() {
-    let holder = || got(0, 1..2).renewed(5000).unknown(Accept, 8000);
-    let with = |holder| story([holder, got(0, 6000..7000).unknown(Accept, 9000)]);
+    let holder = || delivered(0, 1..2).renewed(5000).unknown(Accept, 8000);
+    let with = |holder| history_with([holder, delivered(0, 6000..7000).unknown(Accept, 9000)]);
     with(holder()).written_around(0).has(&["renewal-ignored"]);
     with(holder()).written_around(1).is_clean();
     with(holder().by_member()).written_around(0).has(&["renewal-ignored"]);
@@ -260,37 +267,38 @@ fn a_renewed_lock_may_end_with_the_leader_epoch_or_a_members_connection() {
 }
 
 fn rejected() -> Delivery {
-    got_committed(1..2).confirmed(Reject, 3)
+    committed_delivery(1..2).confirmed(Reject, 3)
 }
 
 #[test]
 fn a_redriven_record_must_be_accepted_or_dead_lettered_again() {
-    let then = |action| story([rejected(), got_committed(20..21).confirmed(action, 22)]).redrive(0..1, 10, true);
+    let then =
+        |action| history_with([rejected(), committed_delivery(20..21).confirmed(action, 22)]).redrive(0..1, 10, true);
     then(Accept).ends_committed(false, 1).is_clean();
     then(Reject).ends_committed(false, 2).is_clean();
     then(Reject).ends_committed(false, 1).has(&["redrive-lost"]);
     then(Release).ends_committed(false, 1).has(&["redrive-lost"]);
-    story([rejected()]).redrive(0..1, 10, true).ends_committed(false, 1).has(&["redrive-lost"]);
-    story([rejected()]).redrive(0..1, 10, false).ends_committed(false, 1).is_clean();
-    let late_accept = got_committed(1..2).by_member().confirmed(Accept, 5);
-    story([rejected(), late_accept]).redrive(0..1, 10, true).ends_committed(false, 1).has(&["redrive-lost"]);
+    history_with([rejected()]).redrive(0..1, 10, true).ends_committed(false, 1).has(&["redrive-lost"]);
+    history_with([rejected()]).redrive(0..1, 10, false).ends_committed(false, 1).is_clean();
+    let late_accept = committed_delivery(1..2).by_member().confirmed(Accept, 5);
+    history_with([rejected(), late_accept]).redrive(0..1, 10, true).ends_committed(false, 1).has(&["redrive-lost"]);
 }
 
 #[test]
 fn only_a_redrive_of_its_dead_letter_brings_a_record_back() {
-    let returned = || story([rejected(), got_committed(20..21).unknown(Accept, 22)]);
+    let returned = || history_with([rejected(), committed_delivery(20..21).unknown(Accept, 22)]);
     returned().redrive(0..1, 10, false).ends_committed(false, 1).is_clean();
     returned().redrive(1..2, 10, true).ends_committed(false, 1).has(&["queue-returned"]);
     returned().redrive(0..1, 30, true).ends_committed(false, 1).has(&["wrong-redrive"]);
-    let in_other_group = story([got(0, 1..2).confirmed(Reject, 3), got(0, 20..21)]);
+    let in_other_group = history_with([delivered(0, 1..2).confirmed(Reject, 3), delivered(0, 20..21)]);
     in_other_group.redrive(0..1, 10, true).ends(1, &[letter(0, 1)]).has(&["queue-returned"]);
 }
 
 #[test]
 fn only_an_unconfirmed_redrive_may_be_repeated() {
-    let accepted = |at| got_committed(at..at + 1).confirmed(Accept, at + 2);
+    let accepted = |at| committed_delivery(at..at + 1).confirmed(Accept, at + 2);
     let after = |is_confirmed| {
-        let twice = story([rejected(), accepted(20), accepted(40)]);
+        let twice = history_with([rejected(), accepted(20), accepted(40)]);
         twice.redrive(0..1, 10, is_confirmed).redrive(1..2, 30, true).ends_committed(false, 1)
     };
     after(false).is_clean();
@@ -299,34 +307,34 @@ fn only_an_unconfirmed_redrive_may_be_repeated() {
 
 #[test]
 fn read_committed_delivers_no_record_of_an_aborted_or_open_transaction() {
-    let accepted = || story([got_committed(5..6).confirmed(Accept, 7)]);
+    let accepted = || history_with([committed_delivery(5..6).confirmed(Accept, 7)]);
     accepted().decided(true, 5).ends_committed(false, 0).is_clean();
     accepted().decided(true, 6).ends_committed(false, 0).has(&["queue-aborted-read"]);
     accepted().decided(true, 1).ends_committed(true, 0).has(&["queue-aborted-read"]);
     accepted().decided(false, 1).ends_committed(false, 0).has(&["queue-aborted-read"]);
-    story([got(0, 5..6).confirmed(Accept, 7)]).decided(false, 1).is_clean();
+    history_with([delivered(0, 5..6).confirmed(Accept, 7)]).decided(false, 1).is_clean();
 }
 
 #[test]
 fn read_committed_delivers_every_committed_record() {
-    let ended = |commit| story([]).decided(commit, 1).queue(Event::Ended { values: 0..1 });
+    let ended = |commit| history_with([]).decided(commit, 1).queue(Event::Ended { values: 0..1 });
     ended(false).ends_committed(true, 0).is_clean();
     ended(true).ends_committed(false, 0).has(&["queue-lost"]);
     ended(true).ends_committed(true, 0).has(&["queue-lost"]);
-    story([]).decided(true, 1).ends_committed(true, 0).is_clean();
-    story([]).decided(true, 1).ends_committed(false, 0).has(&["queue-lost"]);
+    history_with([]).decided(true, 1).ends_committed(true, 0).is_clean();
+    history_with([]).decided(true, 1).ends_committed(false, 0).has(&["queue-lost"]);
 }
 
 #[test]
 fn a_run_without_a_confirmed_acknowledgement_is_invalid() {
     let case = "confirmed acknowledgements by http";
-    assert!(story([got(0, 1..2).unknown(Accept, 3)]).lacks(case));
-    assert!(!story([got(0, 1..2).confirmed(Accept, 3)]).lacks(case));
+    assert!(history_with([delivered(0, 1..2).unknown(Accept, 3)]).lacks(case));
+    assert!(!history_with([delivered(0, 1..2).confirmed(Accept, 3)]).lacks(case));
 }
 
 #[test]
 fn a_run_without_a_renewal_that_extends_a_lock_is_invalid() {
-    let renewed = |ack| story([got(0, 1..2).renewed(3000).confirmed(Accept, ack)]);
+    let renewed = |ack| history_with([delivered(0, 1..2).renewed(3000).confirmed(Accept, ack)]);
     assert!(renewed(3500).lacks("locks extended by a renewal of http"));
     assert!(!renewed(6000).lacks("locks extended by a renewal of http"));
     assert!(renewed(6000).lacks("locks extended by a renewal of java"));
@@ -338,7 +346,7 @@ fn a_run_without_a_renewal_that_extends_a_lock_is_invalid() {
 fn a_run_without_a_confirmed_redrive_is_invalid() {
     for case in ["confirmed redrives", "records redriven"] {
         for is_confirmed in [false, true] {
-            let accepted = story([rejected(), got_committed(20..21).confirmed(Accept, 22)]);
+            let accepted = history_with([rejected(), committed_delivery(20..21).confirmed(Accept, 22)]);
             assert_eq!(accepted.redrive(0..1, 10, is_confirmed).ends_committed(false, 1).lacks(case), !is_confirmed);
         }
     }
@@ -346,10 +354,11 @@ fn a_run_without_a_confirmed_redrive_is_invalid() {
 
 #[test]
 fn a_run_without_both_a_commit_and_an_abort_is_invalid() {
-    let ended =
-        |story: Story, commit| story.decided(commit, 1).queue(Event::Ended { values: 0..1 }).ends_committed(!commit, 0);
-    let committed = || ended(story([got_committed(5..6)]), true);
-    let aborted = || ended(story([]), false);
+    let ended = |history_with: HistoryBuilder, commit| {
+        history_with.decided(commit, 1).queue(Event::Ended { values: 0..1 }).ends_committed(!commit, 0)
+    };
+    let committed = || ended(history_with([committed_delivery(5..6)]), true);
+    let aborted = || ended(history_with([]), false);
     assert!(!committed().lacks("records committed") && committed().lacks("records aborted"));
     assert!(aborted().lacks("records committed") && !aborted().lacks("records aborted"));
 }

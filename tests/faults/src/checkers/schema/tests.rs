@@ -1,5 +1,7 @@
+//! Tests the schema checkers on small histories.
+
 use super::*;
-use crate::checkers::hand_made::Story;
+use crate::checkers::testing::HistoryBuilder;
 use crate::exactly_once::Workload;
 use crate::history::{Op, Phase};
 use crate::report::{Verdict, judge};
@@ -9,7 +11,7 @@ fn entry(schema: Number, version: i32, id: i32) -> Registered {
 }
 
 /// Each request is sent after the previous one has ended.
-impl Story {
+impl HistoryBuilder {
     fn schema(self, event: impl FnOnce(Time) -> Event) -> Self {
         let since = self.t + 1;
         self.by("schema", Op::Schema(event(since)))
@@ -19,13 +21,13 @@ impl Story {
         self.schema(|_| Event::Register { node: 1, registered })
     }
 
-    fn delete_softly(self, is_confirmed: bool) -> Self {
+    fn soft_delete(self, is_confirmed: bool) -> Self {
         self.schema(|since| Event::Delete { schema: 7, since, is_permanent: false, is_confirmed })
     }
 
     fn delete_permanently(self) -> Self {
         let delete = |since| Event::Delete { schema: 7, since, is_permanent: true, is_confirmed: true };
-        self.delete_softly(true).schema(delete)
+        self.soft_delete(true).schema(delete)
     }
 
     fn fetch_id(self, found: Option<Number>) -> Self {
@@ -38,8 +40,8 @@ impl Story {
 }
 
 /// Schema 7 is version 1, with id 10.
-fn registered() -> Story {
-    Story::default().register(entry(7, 1, 10))
+fn registered() -> HistoryBuilder {
+    HistoryBuilder::default().register(entry(7, 1, 10))
 }
 
 #[test]
@@ -60,7 +62,7 @@ fn an_id_never_has_another_schema() {
 fn versions_are_unique() {
     let expected = ["version 1 of s has the schemas w0/7 and w0/8"];
     assert_eq!(registered().register(entry(8, 1, 11)).found(version), expected);
-    assert_eq!(registered().delete_softly(true).register(entry(8, 1, 11)).found(version), expected);
+    assert_eq!(registered().soft_delete(true).register(entry(8, 1, 11)).found(version), expected);
     let moved = registered().look_up(Some(entry(7, 2, 10)));
     assert_eq!(moved.found(version), ["schema w0/7 has the versions 1 and 2 of s"]);
 }
@@ -68,22 +70,23 @@ fn versions_are_unique() {
 #[test]
 fn an_id_or_version_that_was_not_deleted_stays() {
     assert_eq!(registered().fetch_id(None).delete_permanently().found(lost), ["node 2 lacks id 10"]);
-    assert_eq!(registered().delete_softly(true).fetch_id(None).found(lost), ["node 2 lacks id 10"]);
+    assert_eq!(registered().soft_delete(true).fetch_id(None).found(lost), ["node 2 lacks id 10"]);
     assert_eq!(registered().look_up(None).found(lost), ["node 2 lacks the version of schema w0/7"]);
 }
 
 #[test]
 fn a_deleted_version_stays_deleted() {
-    let after = |is_confirmed| registered().delete_softly(is_confirmed).look_up(Some(entry(7, 1, 10)));
+    let after = |is_confirmed| registered().soft_delete(is_confirmed).look_up(Some(entry(7, 1, 10)));
     assert_eq!(after(true).found(returned), ["node 2 has the deleted version 1 of s"]);
     after(false).look_up(None).is_clean();
 }
 
 #[test]
 fn a_run_is_invalid_without_a_registration_through_each_node() {
-    let mut story = Story::default().by("faults", Op::Phase { name: Phase::Faults }).register(entry(7, 1, 10));
-    story.history.header.workloads = vec![Workload::Schema];
-    let Verdict::Invalid(why) = judge(&Facts::of(&story.history), &[]) else { panic!("it is incomplete") };
+    let mut builder =
+        HistoryBuilder::default().by("faults", Op::Phase { name: Phase::Faults }).register(entry(7, 1, 10));
+    builder.history.header.workloads = vec![Workload::Schema];
+    let Verdict::Invalid(why) = judge(&Facts::of(&builder.history), &[]) else { panic!("it is incomplete") };
     assert!(!why.contains(&"no registrations through node 1".to_owned()));
     assert!(why.contains(&"no registrations through node 2".to_owned()));
 }

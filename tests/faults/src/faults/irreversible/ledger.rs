@@ -1,4 +1,5 @@
-//! A topic of one partition that belongs to one fault, and the fate of its acknowledged records.
+//! A topic of one partition that belongs to one fault. Tracks where its acknowledged records end
+//! up.
 
 use crate::cluster::Cluster;
 use crate::faults::{World, damage, retry_on_nodes};
@@ -6,7 +7,7 @@ use crate::history::{Clock, Journal, Offset, Op, Value};
 use crate::nodes::{admin_url, operate, output_of};
 use crate::reader::{self, Isolation, Leader, RECORD_BYTES_MAX};
 use crate::run::{WAIT_TIMEOUT, create_topic};
-use crate::wire::{Answer, explain};
+use crate::wire::{ProduceResult, explain};
 use anyhow::{Context, Result, bail, ensure};
 use rookery_protocol::batch::{RecordBatchBuilder, RecordBatches};
 use rookery_protocol::error::ErrorCode;
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Account {
     pub topic: String,
-    /// Without those that an operator has deleted or rolled back.
+    /// The acknowledged records, except those that an operator has deleted or rolled back.
     pub acknowledged: Vec<(Offset, Value)>,
     pub readable: BTreeSet<(Offset, Value)>,
     /// The records in the saved tails of all nodes.
@@ -133,8 +134,8 @@ impl Ledger {
             let batch = batch.build()?;
             let location_end = [u32::try_from(batch.size())?, batch.header().crc].map(u32::to_be_bytes).concat();
             match leader.produce(batch)? {
-                Answer::Written(offset) => self.acknowledged.push((offset, value)),
-                Answer::Refused(error) => bail!("{error}"),
+                ProduceResult::Written(offset) => self.acknowledged.push((offset, value)),
+                ProduceResult::Refused(error) => bail!("{error}"),
             }
             self.location_ends.push(location_end);
             *remaining -= 1;

@@ -24,7 +24,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Its faults need all other nodes healthy.
+/// The name of this fault group. Its faults need all other nodes healthy.
 pub const GROUP: &str = "irreversible";
 /// A ledger of such records is too small to be sorted.
 const RECORD_BYTES: usize = 100;

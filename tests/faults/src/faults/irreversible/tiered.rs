@@ -1,4 +1,4 @@
-//! The situations in which the bucket is not what a node remembers.
+//! Faults after which the bucket differs from a node's record of it.
 
 use super::ledger::Ledger;
 use super::{NO_DAMAGE, RECORD_BYTES, draw_nodes, situation};

@@ -1,7 +1,7 @@
 //! A follower receives calls that a dropped fetch stream has left behind.
 
 use super::controller::Controller;
-use super::world::Lone;
+use super::world::SingleReplica;
 use crate::ReplicaError;
 use crate::message::DivergingEpoch;
 use crate::testing::batches::batch;
@@ -21,7 +21,7 @@ fn record(offset: i64, epoch: LeaderEpoch) -> Bytes {
 #[test]
 fn a_late_truncation_keeps_what_the_next_stream_has_synced() {
     let (leader, me) = (NodeId(1), NodeId(2));
-    let node = Lone::new(me);
+    let node = SingleReplica::new(me);
     let entry = Controller::new(&[leader, me]).now().clone();
     let mut state = entry.state;
     let follow = |epoch: i32, offsets: [i64; 2]| {

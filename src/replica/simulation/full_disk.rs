@@ -8,8 +8,10 @@ fn fetch(leader: &mut Leader, (log_start, end): (i64, i64), max_bytes: u32) -> V
     let mut request = leader.next_fetch(end, end);
     (request.changed[0].log_start, request.changed[0].max_bytes) = (log_start, max_bytes);
     let slot = leader.node.service.begin(&request, &Default::default()).expect("in turn");
-    let Collected::Ready(answers) = leader.node.service.collect(&slot, 1000, true, true) else { panic!("no answer") };
-    answers.iter().map(|answer| (answer.batches.len(), answer.log_start)).collect()
+    let Collected::Ready(responses) = leader.node.service.collect(&slot, 1000, true, true) else {
+        panic!("no response")
+    };
+    responses.iter().map(|response| (response.batches.len(), response.log_start)).collect()
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Builds histories of the transactional and compacted workloads for tests.
 
-use super::hand_made::Story;
+use super::testing::HistoryBuilder;
 use crate::exactly_once::{COMPACTED, Event, Row, Scan, TRANSACTIONS};
 use crate::facts::Facts;
 use crate::history::{Op, Value};
@@ -17,7 +17,7 @@ pub fn scan(topic: &str, pass: u32, values: &[Value]) -> Scan {
     Scan { pass, topic: topic.to_owned(), p: 0, leader: 1, stable: 100, end: 100, rows: rows(values) }
 }
 
-impl Story {
+impl HistoryBuilder {
     pub fn event(self, event: Event) -> Self {
         self.by("librdkafka", Op::ExactlyOnce(event))
     }
