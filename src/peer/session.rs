@@ -151,8 +151,8 @@ impl Session {
                     self.spawn(request);
                 }
             }
-            Err(Refusal::Ping) => respond(queue, self.response(&header, Ok(vec![body]))).await,
-            Err(Refusal::Error(error)) => respond(queue, self.response(&header, Err(error))).await,
+            Err(AdmissionFailure::Ping) => respond(queue, self.response(&header, Ok(vec![body]))).await,
+            Err(AdmissionFailure::Error(error)) => respond(queue, self.response(&header, Err(error))).await,
         }
         Ok(None)
     }
@@ -165,17 +165,17 @@ impl Session {
         ReservedBytes { gauge, bytes, _held: held }
     }
 
-    fn admit(&self, header: &FrameHeader) -> Result<AdmittedRequest, Refusal> {
+    fn admit(&self, header: &FrameHeader) -> Result<AdmittedRequest, AdmissionFailure> {
         if header.kind == KIND_PING {
-            return Err(Refusal::Ping);
+            return Err(AdmissionFailure::Ping);
         }
         let service = self.shared.services.find(self.lane, header.kind);
-        let service = service.ok_or(Refusal::Error(PeerError::UnknownKind(header.kind)))?.clone();
+        let service = service.ok_or(AdmissionFailure::Error(PeerError::UnknownKind(header.kind)))?.clone();
         match self.in_flight.clone().try_acquire_owned() {
             Ok(permit) => Ok(AdmittedRequest { service, permit }),
             Err(_) => {
                 self.metrics.overloaded.increment(1);
-                Err(Refusal::Error(PeerError::Overloaded))
+                Err(AdmissionFailure::Error(PeerError::Overloaded))
             }
         }
     }
@@ -216,7 +216,7 @@ struct AdmittedRequest {
     permit: OwnedSemaphorePermit,
 }
 
-enum Refusal {
+enum AdmissionFailure {
     Ping,
     Error(PeerError),
 }

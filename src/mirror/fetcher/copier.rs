@@ -3,7 +3,7 @@
 
 use super::LeaderPartition;
 use super::batches::Prefix;
-use super::cursor::{CopyError, Cursor, FetchedPartition, LocalLog, Phase, Rules, Step};
+use super::cursor::{CopyError, Cursor, LocalLog, PartitionResponse, Phase, Rules, Step};
 use super::pacing::{Append, BACKOFF, Window, committed};
 use super::router::{Route, SharedState};
 use super::session::FetchPosition;
@@ -127,7 +127,7 @@ impl Copier {
             _ => CopyError::Source(format!("the source returned {error}")),
         })?;
         let records = data.records.unwrap_or_default().into_bytes();
-        let fetched = FetchedPartition { records, high_watermark: data.high_watermark, is_alone };
+        let fetched = PartitionResponse { records, high_watermark: data.high_watermark, is_alone };
         let rules = self.rules(image);
         let mut outcome = Outcome::default();
         let was_validated = self.cursor.source_end().is_some();

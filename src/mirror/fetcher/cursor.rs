@@ -63,7 +63,7 @@ pub struct Rules<'a> {
 }
 
 /// One partition of a fetch response without an error.
-pub struct FetchedPartition {
+pub struct PartitionResponse {
     pub records: Bytes,
     pub high_watermark: i64,
     /// The request named no other partition, and was not throttled. Only then must the source
@@ -86,7 +86,7 @@ pub enum Step {
 
 impl Step {
     /// Whether the log would pass an offset whose record the source has removed.
-    pub fn passes_gap(&self, fetched: &FetchedPartition, log_end: i64) -> bool {
+    pub fn passes_gap(&self, fetched: &PartitionResponse, log_end: i64) -> bool {
         match self {
             Self::Nothing => false,
             Self::Append(prefix) => !has_no_gap(&fetched.records[..prefix.bytes], log_end),
@@ -211,7 +211,7 @@ impl Cursor {
         Ok(())
     }
 
-    pub fn fetched(&mut self, fetched: &FetchedPartition, rules: Rules<'_>, now: Duration) -> Result<Step, CopyError> {
+    pub fn fetched(&mut self, fetched: &PartitionResponse, rules: Rules<'_>, now: Duration) -> Result<Step, CopyError> {
         let (offset, needed) = match self.phase {
             Phase::Unvalidated => return Ok(Step::Nothing),
             Phase::Comparing(last) => (last.last_offset(), self.log_end),

@@ -20,9 +20,9 @@ fn batch(offset: i64, epoch: i32, value: &[u8]) -> RecordBatch {
     builder.build().unwrap()
 }
 
-fn response(batches: &[RecordBatch], high_watermark: i64) -> FetchedPartition {
+fn response(batches: &[RecordBatch], high_watermark: i64) -> PartitionResponse {
     let records = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
-    FetchedPartition { records, high_watermark, is_alone: true }
+    PartitionResponse { records, high_watermark, is_alone: true }
 }
 
 fn rules() -> Rules<'static> {
@@ -168,14 +168,14 @@ fn a_partial_batch_is_invalid_only_where_a_whole_one_is_due() {
     let mut cursor = copying();
     let result = repeat(NOW, |now| cursor.fetched(&fetched, rules(), now));
     assert!(matches!(result, Err(CopyError::Stop(StopCause::InvalidBatch, _))));
-    assert_eq!(cursor.fetched(&FetchedPartition { is_alone: false, ..fetched }, rules(), NOW), Ok(Step::Nothing));
+    assert_eq!(cursor.fetched(&PartitionResponse { is_alone: false, ..fetched }, rules(), NOW), Ok(Step::Nothing));
 }
 
 #[test]
 fn only_a_confirmed_gap_in_a_compacted_topic_is_filled() {
     let result = |is_alone, is_compacted, time| {
         let mut cursor = copying();
-        let fetched = FetchedPartition { is_alone, ..response(&[], 50) };
+        let fetched = PartitionResponse { is_alone, ..response(&[], 50) };
         repeat(time, |now| cursor.fetched(&fetched, Rules { is_compacted, ..rules() }, now))
     };
     assert_eq!(result(true, true, CONFIRM_AFTER), Ok(Step::Fill(50)));

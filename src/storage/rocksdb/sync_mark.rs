@@ -113,21 +113,21 @@ fn parse_slot(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {
 
 /// The state shared with the thread that writes the file.
 #[derive(Default)]
-struct SharedState {
+struct MarkState {
     synced: u64,
     closing: bool,
 }
 
 /// Dropping it writes the last synced commit, and stops the thread.
 pub struct SyncMarkWriter {
-    state: Arc<(Mutex<SharedState>, Condvar)>,
+    state: Arc<(Mutex<MarkState>, Condvar)>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl SyncMarkWriter {
     /// Starts the thread. It calls `on_tick` once per interval, before it writes the file.
     pub fn start(mark: SyncMark, interval: Duration, on_tick: impl Fn() + Send + 'static) -> io::Result<Self> {
-        let first = SharedState { synced: mark.commit(), closing: false };
+        let first = MarkState { synced: mark.commit(), closing: false };
         let state = Arc::new((Mutex::new(first), Condvar::new()));
         let shared = state.clone();
         let thread = std::thread::Builder::new()
@@ -157,7 +157,7 @@ impl Drop for SyncMarkWriter {
 }
 
 /// Reports synced commits to the thread.
-pub struct SyncMarkHandle(Arc<(Mutex<SharedState>, Condvar)>);
+pub struct SyncMarkHandle(Arc<(Mutex<MarkState>, Condvar)>);
 
 impl SyncMarkHandle {
     pub fn synced(&self, commit: u64) {
@@ -165,7 +165,7 @@ impl SyncMarkHandle {
     }
 }
 
-fn run(mut mark: SyncMark, shared: &(Mutex<SharedState>, Condvar), interval: Duration, on_tick: impl Fn()) {
+fn run(mut mark: SyncMark, shared: &(Mutex<MarkState>, Condvar), interval: Duration, on_tick: impl Fn()) {
     loop {
         let (synced, closing) = {
             let mut state = shared.0.lock();

@@ -22,7 +22,7 @@ const GROUP_BYTES: u64 = 1 << 20;
 
 /// What a copy holds.
 #[derive(Default)]
-pub struct BackupSummary {
+pub struct CheckedBackup {
     pub cluster_id: ClusterId,
     pub node_id: NodeId,
     pub metadata_offset: Option<i64>,
@@ -34,12 +34,12 @@ pub struct BackupSummary {
 
 /// Opens and reads the copy. Fails if a node could not start on the copy. Damage that a node
 /// tolerates is only counted.
-pub fn check(copy: &Path, report: OnProgress) -> Result<BackupSummary, Box<dyn Error>> {
+pub fn check(copy: &Path, report: OnProgress) -> Result<CheckedBackup, Box<dyn Error>> {
     let total = files_below(copy, |_| false)?.iter().map(|(_, bytes)| bytes).sum();
     let mut step = Step::begin("checking records", total, report);
     let directory = DataDirectory::open_existing(copy)?;
     let cluster_id = directory.cluster_id().ok_or("the node does not belong to a cluster yet")?;
-    let mut checked = BackupSummary { cluster_id, node_id: directory.voter_id().node_id, ..BackupSummary::default() };
+    let mut checked = CheckedBackup { cluster_id, node_id: directory.voter_id().node_id, ..CheckedBackup::default() };
     if directory.has_had(Part::MetadataLog) {
         let image = quorum_recover::read(&directory)?.image;
         checked.metadata_offset = Some(image.offset.0);
@@ -60,7 +60,7 @@ pub fn check(copy: &Path, report: OnProgress) -> Result<BackupSummary, Box<dyn E
     Ok(checked)
 }
 
-impl BackupSummary {
+impl CheckedBackup {
     fn count_damage(&mut self, describe: impl FnOnce() -> String) {
         self.damaged += 1;
         self.first_damage.get_or_insert_with(describe);
