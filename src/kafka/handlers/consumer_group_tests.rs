@@ -44,7 +44,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
         let member = &groups[0].members[0];
         assert_eq!((&member.member_id, &*member.assignment.topic_partitions[0].topic_name), (&member_id, "t"));
     }
-    f.answered.lock().iter().copied().collect()
+    f.covered.lock().iter().copied().collect()
 }
 
 #[tokio::test]

@@ -119,7 +119,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
             OK
         );
     }
-    f.answered.lock().iter().copied().collect()
+    f.covered.lock().iter().copied().collect()
 }
 
 #[tokio::test]

@@ -66,7 +66,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
     }
     assert_eq!(f.request_after_empty(0, &delete()).await.responses[0].error_code, OK);
     assert!(f.request_after_empty(1, &offsets(None)).await.groups[0].topics.is_empty());
-    f.answered.lock().iter().copied().collect()
+    f.covered.lock().iter().copied().collect()
 }
 
 #[tokio::test]

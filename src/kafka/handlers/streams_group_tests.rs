@@ -48,7 +48,7 @@ pub(super) async fn every_version() -> Vec<(i16, i16)> {
         assert_eq!((&*groups[0].group_state, &*groups[0].members[0].member_id), ("NotReady", "member"));
         assert_eq!(groups[0].topology_description_status, i8::from(version >= 1));
     }
-    f.answered.lock().iter().copied().collect()
+    f.covered.lock().iter().copied().collect()
 }
 
 #[tokio::test]

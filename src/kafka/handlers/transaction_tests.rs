@@ -146,7 +146,7 @@ pub(super) async fn every_version() -> BTreeSet<(i16, i16)> {
         );
     }
     offsets::every_version(&f).await;
-    f.answered.into_inner()
+    f.covered.into_inner()
 }
 
 #[tokio::test]

@@ -99,7 +99,7 @@ async fn a_removed_replica_stays_if_the_leader_has_damage_that_no_read_has_found
         pair.elect(OTHER, Recovered);
         let store = &pair.brokers[&OTHER].store;
         match damaged {
-            "a batch" => store.rot(P, 4, 1000),
+            "a batch" => store.corrupt(P, 4, 1000),
             "the index" => store.corrupt_key(LocalPartitionId(0), LogClass::Infinite, 4),
             _ => {}
         }
