@@ -1,3 +1,5 @@
+//! Tests the admin routes over real sockets, against a fake node that the other test modules share.
+
 use super::*;
 use axum::http::StatusCode;
 use rookery_broker::VoterState;
@@ -118,7 +120,7 @@ pub(super) fn post_of(path: &str, headers: &str, body: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_ready_says_why() {
+async fn a_node_that_is_not_ready_reports_the_reason() {
     let reply = fetch(&["no controller is known"], &get_of("/health/ready")).await;
     assert!(reply.starts_with("HTTP/1.1 503") && reply.contains("no controller is known"), "{reply}");
     assert!(fetch(&[], &get_of("/health/ready")).await.starts_with("HTTP/1.1 200"));
@@ -141,7 +143,7 @@ async fn a_client_that_accepts_only_json_can_read_errors() {
 }
 
 #[tokio::test]
-async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
+async fn an_invalid_request_gets_a_problem_document() {
     const JSON: &str = "content-type: application/json\r\n";
     let path = "/admin/v1/quorum/remove";
     for (request, status, part) in [
@@ -179,7 +181,7 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
     }
     let reply = fetch(&[], &post_of(path, &format!("{JSON}origin: http://n\r\n"), "{\"node_id\":2}")).await;
     assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
-    // A browser's form cannot ask for a change without a body either.
+    // A browser's form cannot request a change without a body either.
     let path = "/admin/v1/quorum/transfer";
     assert!(fetch(&[], &post_of(path, "", "")).await.starts_with("HTTP/1.1 415"));
     let reply = fetch(&[], &post_of(path, JSON, "{}")).await;
@@ -190,7 +192,7 @@ async fn what_is_asked_wrongly_is_answered_with_a_problem_document() {
 #[test]
 fn every_route_is_documented_and_every_documented_path_is_routed() {
     let fake = Arc::new(Fake::default());
-    // The only place where a router tells its routes.
+    // A router lists its routes only in its `Debug` output.
     let debug_text = format!("{:?}", router(config(7), Bounds::default(), fake.clone(), fake, None));
     let (debug_text, _fallbacks) = debug_text.split_once("fallback_router").unwrap();
     let routed: BTreeSet<&str> = debug_text.split('"').filter(|text| text.starts_with('/')).collect();
@@ -224,7 +226,7 @@ async fn the_cluster_and_the_metrics_are_served() {
 }
 
 #[tokio::test]
-async fn a_scrub_is_asked_for_and_warnings_do_not_make_a_node_unready() {
+async fn a_scrub_can_be_requested_and_warnings_do_not_make_a_node_unready() {
     let ready = fetch(&[], &get_of("/health/ready")).await;
     assert!(ready.starts_with("HTTP/1.1 200") && ready.contains("one batch is damaged"), "{ready}");
     let json = "content-type: application/json\r\n";
@@ -281,7 +283,7 @@ async fn brokers_come_in_pages() {
 }
 
 #[tokio::test]
-async fn a_node_that_knows_no_broker_yet_cannot_tell_of_the_quorum_and_has_no_disks_to_show() {
+async fn a_node_that_knows_no_broker_reports_no_quorum_and_no_disks() {
     let reply = fetch(&[], &get_of("/admin/v1/quorum")).await;
     assert!(reply.starts_with("HTTP/1.1 503") && reply.contains("no broker is known"), "{reply}");
     let reply = fetch(&[], &get_of("/admin/v1/storage")).await;

@@ -1,4 +1,4 @@
-//! Reading files. `tests/it/declare.rs` applies them to clusters.
+//! Tests the parsing of `rookery apply` files. `tests/it/declare.rs` applies them to clusters.
 
 use crate::admin::batches;
 use crate::marks::{ConfigKey, Kind, Mark};

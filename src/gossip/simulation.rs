@@ -280,7 +280,7 @@ fn an_acknowledged_probe_needs_no_second_timer() {
 }
 
 #[test]
-fn a_healthy_cluster_accuses_nobody() {
+fn a_healthy_cluster_suspects_no_node() {
     for seed in 0..3 {
         let mut world = World::settled(seed, 12);
         world.run(Duration::from_secs(120));
@@ -313,7 +313,7 @@ fn with_a_tenth_of_the_datagrams_lost_no_false_accusation_survives() {
 }
 
 #[test]
-fn a_cut_off_node_is_down_and_it_accuses_nobody_and_comes_back() {
+fn an_isolated_node_is_declared_down_accuses_no_other_and_rejoins() {
     let mut world = World::settled(5, 5);
     world.island.insert(5);
     let took = world.run_until(LIMIT, |world| world.others_see(5, Liveness::Down));
@@ -346,7 +346,7 @@ fn two_halves_find_each_other_again() {
 // The node is paused right after it has sent a datagram, often a ping. The ack waits in its socket,
 // or is lost because the socket is full.
 #[test]
-fn a_paused_process_accuses_nobody_when_it_wakes() {
+fn a_paused_process_accuses_no_node_when_it_resumes() {
     for (seed, millis) in (0..30).zip([300, 1000, 5000].into_iter().cycle()) {
         let mut world = World::settled(seed, 5);
         let sent = world.nodes[&5].datagrams_sent;
@@ -437,7 +437,7 @@ fn a_graceful_leave_is_seen_as_leaving_and_then_down_without_suspicion() {
     let announced_after = world.run_until(LIMIT, |world| world.others_see(2, Liveness::Leaving));
     assert!(announced_after.is_some_and(|took| took < Duration::from_secs(1)), "{announced_after:?}");
     world.run(Duration::from_secs(5));
-    assert!(world.others_see(2, Liveness::Leaving), "it still answers");
+    assert!(world.others_see(2, Liveness::Leaving), "it still responds");
     world.on(2, |swim, now| swim.leave(now));
     let left = world.run_until(LIMIT, |world| world.others_see(2, Liveness::Down));
     assert!(left.is_some_and(|left| left < Duration::from_secs(1)), "{left:?}");
@@ -479,7 +479,7 @@ fn a_flood_of_made_up_nodes_stays_within_bounds() {
             message: foca::Message::Gossip,
         };
         let mut payload = Vec::new();
-        foca::Codec::encode_header(&mut super::codec::SwimCodec, &header, &mut payload).expect("room");
+        foca::Codec::encode_header(&mut super::codec::SwimCodec, &header, &mut payload).expect("the header fits");
         let datagram = packet::encode(CLUSTER, &packet::Packet::Swim(&payload));
         let swim = &mut world.nodes.get_mut(&1).expect("running").swim;
         let handled = swim.handle_datagram(&datagram, world.now);
@@ -530,7 +530,7 @@ fn cost_of(mut world: World) -> Cost {
     let is_detected = |world: &World| world.accusations(Liveness::Down) > 0;
     let first = world.run_until(LIMIT, is_detected).expect("detected");
     let rest = world.run_until(LIMIT, |world| world.others_see(victim, Liveness::Down)).expect("everybody hears of it");
-    assert!(world.events.iter().all(|(_, event)| event.node_id == NodeId(victim)), "nobody else is accused");
+    assert!(world.events.iter().all(|(_, event)| event.node_id == NodeId(victim)), "no other node is accused");
     Cost { bytes, datagrams, first, all: first + rest }
 }
 

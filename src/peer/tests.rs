@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, broadcast};
 
-// Far above anything that should happen: a test that waits this long has failed.
+// Far longer than any expected wait: a test that reaches it has failed.
 const LONG: Duration = Duration::from_secs(20);
 
 const ECHO: u16 = 1;
@@ -53,7 +53,7 @@ impl PeerService for Service {
     fn call(&self, from: PeerIdentity, kind: u16, body: Bytes) -> ServiceFuture<'_> {
         Box::pin(async move {
             match kind {
-                // In segments of odd sizes.
+                // The response consists of segments of odd sizes.
                 ECHO => Ok((0..body.len()).step_by(4099).map(|at| body.slice(at..body.len().min(at + 4099))).collect()),
                 PARK => {
                     self.parked.open(1);
@@ -167,11 +167,11 @@ async fn a_typed_call_sends_message_pack_or_an_empty_body() {
 }
 
 #[tokio::test]
-async fn calls_are_answered_on_every_lane() {
+async fn calls_get_responses_on_every_lane() {
     let pair = pair(PeerConfig::default());
     for lane in Lane::ALL {
-        assert_eq!(&call(&pair.pool, lane, ECHO, b"hello").await.expect("answered")[..], b"hello");
-        pair.pool.ping(NodeId(1), lane, LONG).await.expect("answered");
+        assert_eq!(&call(&pair.pool, lane, ECHO, b"hello").await.expect("a response")[..], b"hello");
+        pair.pool.ping(NodeId(1), lane, LONG).await.expect("a response");
     }
     let error = call(&pair.pool, Lane::Control, FAIL, b"").await.expect_err("the service refuses");
     assert_eq!(error, PeerError::Service { code: 42, message: "not today".into() });
@@ -186,7 +186,7 @@ async fn a_large_body_of_many_segments_arrives_as_it_was() {
     let whole: Vec<u8> = segments.iter().flat_map(|segment| segment.iter().copied()).collect();
     assert!(whole.len() > 10 << 20);
     for lane in [Lane::Replication, Lane::Control] {
-        let echoed = pair.pool.call(NodeId(1), lane, ECHO, segments.clone(), LONG).await.expect("answered");
+        let echoed = pair.pool.call(NodeId(1), lane, ECHO, segments.clone(), LONG).await.expect("a response");
         assert!(echoed == whole, "{lane}");
     }
     let error =
@@ -202,10 +202,10 @@ async fn a_parked_call_does_not_delay_other_calls() {
         async move { call(&pool, Lane::Replication, PARK, b"").await }
     });
     pair.service.parked.pass(1).await;
-    assert_eq!(&call(&pair.pool, Lane::Replication, ECHO, b"quick").await.expect("answered")[..], b"quick");
+    assert_eq!(&call(&pair.pool, Lane::Replication, ECHO, b"quick").await.expect("a response")[..], b"quick");
     assert!(!parked.is_finished());
     pair.service.release.open(1);
-    assert_eq!(&parked.await.expect("joins").expect("answered")[..], b"released");
+    assert_eq!(&parked.await.expect("joins").expect("a response")[..], b"released");
 }
 
 #[tokio::test]
@@ -215,7 +215,7 @@ async fn a_call_that_times_out_is_forgotten_and_its_late_response_dropped() {
     let error = pair.pool.call(NodeId(1), Lane::Control, PARK, Vec::new(), timeout).await.expect_err("parked");
     assert!(matches!(error, PeerError::TimedOut { .. }) && error.is_outcome_unknown());
     pair.service.release.open(1);
-    assert_eq!(&call(&pair.pool, Lane::Control, ECHO, b"next").await.expect("answered")[..], b"next");
+    assert_eq!(&call(&pair.pool, Lane::Control, ECHO, b"next").await.expect("a response")[..], b"next");
 }
 
 #[tokio::test]
@@ -256,7 +256,7 @@ async fn a_moved_node_is_reached_at_its_new_address() {
 }
 
 #[tokio::test]
-async fn a_hello_of_another_version_gets_a_typed_answer() {
+async fn a_hello_of_another_version_gets_a_typed_response() {
     let pair = pair(PeerConfig::default());
     let mut stream = TcpStream::connect(pair.server.local_addr()).await.expect("connects");
     let mut greeting = Hello::new(*pair.pool_identity.current(), Lane::Control, NodeId(1), None);
@@ -269,7 +269,7 @@ async fn a_hello_of_another_version_gets_a_typed_answer() {
 #[tokio::test]
 async fn garbage_ends_its_connection_and_no_other() {
     let pair = pair(PeerConfig::default());
-    call(&pair.pool, Lane::Control, ECHO, b"before").await.expect("answered");
+    call(&pair.pool, Lane::Control, ECHO, b"before").await.expect("a response");
     let parked = tokio::spawn({
         let pool = pair.pool.clone();
         async move { call(&pool, Lane::Control, PARK, b"").await }
@@ -283,7 +283,7 @@ async fn garbage_ends_its_connection_and_no_other() {
         assert_ended(&mut stream).await;
     }
     pair.service.release.open(1);
-    assert_eq!(&parked.await.expect("joins").expect("answered")[..], b"released");
+    assert_eq!(&parked.await.expect("joins").expect("a response")[..], b"released");
 }
 
 // After a valid handshake, sends a frame whose length is 2 GiB, with and without a matching header
@@ -351,9 +351,9 @@ async fn calls_in_flight_are_bounded_at_the_caller_and_at_the_server() {
         call(&pool.dedicated("test"), Lane::Control, ECHO, b"").await.expect("a dedicated handle has its own limits");
         service.release.open(3);
         for call in parked {
-            call.await.expect("joins").expect("answered");
+            call.await.expect("joins").expect("a response");
         }
-        call(&pool, Lane::Control, ECHO, b"").await.expect("room again");
+        call(&pool, Lane::Control, ECHO, b"").await.expect("capacity is free again");
     }
 }
 
@@ -367,7 +367,7 @@ async fn requests_that_wait_for_the_lanes_memory_all_complete() {
         })
         .collect();
     for call in calls {
-        assert_eq!(call.await.expect("joins").expect("answered").len(), 900);
+        assert_eq!(call.await.expect("joins").expect("a response").len(), 900);
     }
 }
 
@@ -435,11 +435,11 @@ async fn concurrent_large_responses_use_bounded_memory() {
         _ = &mut calls => panic!("it takes longer to write them than to make them"),
         () = reader.created.pass(4) => assert_eq!(Arc::strong_count(&reader.responses) - 1, 1),
     }
-    assert!(calls.await.into_iter().all(|response| response.expect("answered").len() == 15 << 20));
+    assert!(calls.await.into_iter().all(|response| response.expect("a response").len() == 15 << 20));
 }
 
 #[tokio::test]
-async fn parked_requests_that_are_not_kept_leave_room_for_others() {
+async fn parked_requests_that_are_not_kept_free_their_memory() {
     let reader = Arc::new(Reader::default());
     let (_server, pool) = with_reader(&reader);
     static LARGE: [u8; 1 << 20] = [0; 1 << 20];
@@ -537,7 +537,7 @@ async fn a_graceful_shutdown_sends_goodbye_after_the_last_response() {
     pair.service.parked.pass(1).await;
     let ending = tokio::spawn(async move { pair.server.shutdown().await });
     pair.service.release.open(1);
-    assert_eq!(&parked.await.expect("joins").expect("answered")[..], b"released");
+    assert_eq!(&parked.await.expect("joins").expect("a response")[..], b"released");
     ending.await.expect("joins");
     assert_eq!(closed(&mut pair.pool_events, Lane::Heartbeat).await.1, ClosedReason::Goodbye);
     pair.pool.shutdown().await;
@@ -547,7 +547,7 @@ async fn a_graceful_shutdown_sends_goodbye_after_the_last_response() {
 #[tokio::test]
 async fn a_pool_that_ends_says_goodbye_to_the_server() {
     let mut pair = pair(PeerConfig::default());
-    call(&pair.pool, Lane::Heartbeat, ECHO, b"").await.expect("answered");
+    call(&pair.pool, Lane::Heartbeat, ECHO, b"").await.expect("a response");
     pair.pool.shutdown().await;
     assert_eq!(closed(&mut pair.server_events, Lane::Heartbeat).await.1, ClosedReason::Goodbye);
 }
@@ -555,9 +555,9 @@ async fn a_pool_that_ends_says_goodbye_to_the_server() {
 #[tokio::test]
 async fn a_new_broker_epoch_is_sent_on_a_new_connection() {
     let mut pair = pair(PeerConfig::default());
-    assert_eq!(call(&pair.pool, Lane::Heartbeat, EPOCH, b"").await.expect("answered")[..], 10i64.to_be_bytes());
+    assert_eq!(call(&pair.pool, Lane::Heartbeat, EPOCH, b"").await.expect("a response")[..], 10i64.to_be_bytes());
     pair.pool_identity.set_broker_epoch(BrokerEpoch(11));
-    assert_eq!(call(&pair.pool, Lane::Heartbeat, EPOCH, b"").await.expect("answered")[..], 11i64.to_be_bytes());
+    assert_eq!(call(&pair.pool, Lane::Heartbeat, EPOCH, b"").await.expect("a response")[..], 11i64.to_be_bytes());
     let (old, reason) = closed(&mut pair.server_events, Lane::Heartbeat).await;
     assert_eq!((old.broker_epoch, reason), (BrokerEpoch(10), ClosedReason::Goodbye));
 }

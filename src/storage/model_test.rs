@@ -424,7 +424,7 @@ impl Run<'_> {
         assert_eq!(known.snapshot_bytes(), known.encode().len(), "the count of batches after {op:?}");
         for (id, entry) in expected.producers().range(..transactions::PRODUCERS.start) {
             let last = entry.batches.back().expect("every model producer has written");
-            // What lies below the log's start may be forgotten, and may be remembered.
+            // The log may remember or forget what lies below its start.
             if last.first_offset < self.model.local_start {
                 continue;
             }

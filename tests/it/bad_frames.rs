@@ -60,7 +60,7 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
         });
         clients.collect::<Vec<_>>().into_iter().map(|client| client.join().unwrap()).sum()
     });
-    assert!(responses > offered.len() / 10, "{responses} answers: what is sent can hardly be read");
+    assert!(responses > offered.len() / 10, "{responses} responses: too few requests are well-formed");
 
     cluster.until("it is ready", || cluster.not_ready(0).is_none().then_some(()));
     cluster.wait_in_sync(0);

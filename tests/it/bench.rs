@@ -128,7 +128,7 @@ fn a_leader_that_is_killed_loses_and_repeats_nothing() {
 }
 
 #[test]
-fn an_interrupted_run_tells_what_it_has_measured() {
+fn an_interrupted_run_reports_its_measurements() {
     let cluster = Cluster::start(1);
     let running = begin(&cluster, "produce", "t", &["--partitions", "2", "--duration", "10m"]);
     cluster.until("records come", || (count(&cluster, "t") > 0).then_some(()));

@@ -6,7 +6,7 @@ use crate::http::Api;
 use serde_json::json;
 
 impl Cluster {
-    /// A command that asks the HTTP API of the first node.
+    /// Runs a command against the HTTP API of the first node.
     pub fn admin(&self, args: &[&str]) -> (bool, String) {
         let http = format!("http://127.0.0.1:{}", self.nodes[0].http);
         let output = rookery(&[args, &["--http", &http]].concat(), "");

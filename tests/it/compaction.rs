@@ -1,4 +1,4 @@
-//! Log compaction on the real binary.
+//! Tests log compaction on real nodes, across crashes and absences of replicas.
 
 use crate::harness::{Cluster, Role};
 use std::os::unix::fs::MetadataExt;

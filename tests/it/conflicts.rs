@@ -10,7 +10,7 @@ use std::thread;
 /// The winner of a race varies, so each race is repeated.
 const ROUNDS: usize = 3;
 
-/// Method, path, body.
+/// The method, path and body of an HTTP request.
 type Request<'a> = (&'a str, &'a str, String);
 /// The status, and the JSON objects.
 type Response = (u16, Vec<Value>);
@@ -72,7 +72,7 @@ pub fn one_of_two_wins(cluster: &Cluster) {
     }
 }
 
-/// Each node gets one of the requests.
+/// Sends the two requests concurrently, one to each node.
 fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Response; 2] {
     let together = Barrier::new(2);
     let send = |api: &Api, (method, path, body): Request<'_>| {
@@ -88,7 +88,7 @@ fn at_once(apis: [&Api; 2], [first, second]: [Request<'_>; 2]) -> [Response; 2] 
 /// Returns the index of the request that succeeded. The other must fail with the error `refusal`.
 fn winner(responses: &[Response; 2], refusal: &str) -> usize {
     let won = responses.iter().position(|(status, _)| *status < 300);
-    let won = won.unwrap_or_else(|| panic!("nobody won: {responses:?}"));
+    let won = won.unwrap_or_else(|| panic!("no request succeeded: {responses:?}"));
     let (status, error_body) = &responses[1 - won];
     assert!(*status == 400 && error_body[0]["kafka_error"] == refusal, "{responses:?}");
     won
@@ -100,7 +100,7 @@ fn assert_succeeded_or_conflict(responses: &[Response; 2]) {
     assert!(matches!(statuses, [200, 200 | 409] | [409, 200]), "{responses:?}");
 }
 
-/// Where partition 0 of `contested` has replicas, as a node tells clients.
+/// The replicas of partition 0 of `contested`, as a node reports them to clients.
 fn replicas(cluster: &Cluster, i: usize) -> Vec<i32> {
     let topics = metadata(cluster.nodes[i].kafka).topics;
     let contested = topics.iter().find(|topic| topic.name.as_deref() == Some("contested")).unwrap();

@@ -1,4 +1,4 @@
-//! `rookery apply` and `rookery export`.
+//! Tests `rookery apply` and `rookery export` on real nodes.
 
 mod at_start;
 mod holding;

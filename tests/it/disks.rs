@@ -448,7 +448,7 @@ fn a_slow_disk_leaves_the_isr_until_it_is_needed_or_detection_is_off() {
 }
 
 #[test]
-fn a_node_whose_disk_breaks_down_says_so_and_others_lead() {
+fn a_node_reports_its_failed_disk_and_others_lead() {
     let Some(disk) = SmallDisk::new(512) else { return };
     let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
     disk.place(&cluster.data_dir(0));

@@ -182,7 +182,7 @@ impl Cluster {
         (0..self.nodes.len()).for_each(|i| self.wait_ready(i));
     }
 
-    /// `controller.quorum.voters`.
+    /// The value of `controller.quorum.voters`.
     pub fn voters(&self) -> String {
         let voters = self.nodes.iter().take(self.listed).enumerate().filter(|(_, n)| n.role != Role::Broker);
         voters.map(|(i, n)| format!("{}@127.0.0.1:{}", i + 1, n.peer)).collect::<Vec<_>>().join(",")
@@ -332,7 +332,7 @@ impl Cluster {
         self.agent().post(&url).header("content-type", "application/json").send("{}").unwrap();
     }
 
-    /// kill -9.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, i: usize) {
         let mut process = self.nodes[i].process.take().unwrap();
         process.0.kill().unwrap();
@@ -399,7 +399,7 @@ impl Cluster {
         snapshot
     }
 
-    /// SIGCONT.
+    /// Resumes a paused node with SIGCONT.
     pub fn resume(&self, i: usize) {
         self.signal(i, "CONT");
     }
@@ -621,7 +621,7 @@ pub fn metadata(port: u16) -> MetadataResponse {
     call(port, 12, &MetadataRequest { topics: None, ..Default::default() })
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection, and returns the response.
 pub fn call<R: Request>(port: u16, version: i16, request: &R) -> R::Response {
     call_on(&mut TcpStream::connect(("127.0.0.1", port)).unwrap(), version, request)
 }
@@ -637,7 +637,7 @@ impl Socket for TcpStream {
     }
 }
 
-/// One request on an open connection.
+/// Sends one request on an open connection, and returns the response.
 pub fn call_on<R: Request>(stream: &mut impl Socket, version: i16, request: &R) -> R::Response {
     read_response::<R>(response_bytes(stream, version, request).into(), version).unwrap().1
 }

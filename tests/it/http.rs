@@ -223,7 +223,7 @@ fn groups(cluster: &Cluster, i: usize, api: &Api) {
     cluster.until("an offset is committed", || {
         (0..3).any(|broker| cluster.commit_offset(broker, "orders", 9) == "NONE").then_some(())
     });
-    assert_eq!(api.all("/consumer-groups", "consumer_group_id"), ["g"], "asked of node {}", i + 1);
+    assert_eq!(api.all("/consumer-groups", "consumer_group_id"), ["g"], "through node {}", i + 1);
     let group = api.get("/consumer-groups/g");
     assert_eq!((&group["state"], &group["is_simple"]), (&json!("EMPTY"), &json!(true)));
     let lag = api.get("/consumer-groups/g/lags/orders/partitions/0");

@@ -271,7 +271,7 @@ fn unread_large_responses_count_against_the_budget() {
     let (cluster, port) = node_with_large_offsets();
     let stalled_readers: Vec<TcpStream> = (0..60).map(|_| unread(port, 8, &offsets_of(1, None), 3)).collect();
     let peak = peak_memory_within(&cluster, Duration::from_secs(3));
-    eprintln!("answers that are not read: {} MiB at most", peak / MIB);
+    eprintln!("unread responses: {} MiB at most", peak / MIB);
     assert!(peak < BUDGET, "{} MiB", peak / MIB);
     assert_eq!(cluster.produce_once(0, "t", 0), "NONE", "others are served");
     assert_eq!(call(port, 0, &ApiVersionsRequest::default()).error_code, 0, "small requests are served");

@@ -1,4 +1,4 @@
-//! A controller returns with an older copy of its directory.
+//! A broker keeps its logs when the controller returns with an older copy of its data directory.
 
 use crate::harness::{Cluster, Role, expected};
 use std::fs;

@@ -26,7 +26,7 @@ fn events(cluster: &Cluster, i: usize) -> Vec<Value> {
 }
 
 #[test]
-fn another_node_says_why_a_partition_has_no_leader_when_its_only_replica_was_killed() {
+fn another_node_explains_why_a_partition_whose_only_replica_was_killed_has_no_leader() {
     let mut cluster = Cluster::start_with_slow_failover(3);
     cluster.rookery(&["topic", "create", "lonely", "--replication-factor", "1"], "");
     cluster.rookery(&["topic", "create", "shared"], "");

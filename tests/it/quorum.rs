@@ -94,8 +94,8 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     assert_eq!(cluster.view(wiped).unwrap()["cluster_id"], formed);
     for via in [0, wiped] {
         let quorum = cluster.view(via).unwrap()["quorum"].clone();
-        assert_eq!(states(&quorum), ["votes", "votes", "no vote"], "asked node {}: {quorum}", via + 1);
-        assert_eq!(quorum["has_majority"], true, "asked node {}: {quorum}", via + 1);
+        assert_eq!(states(&quorum), ["votes", "votes", "no vote"], "through node {}: {quorum}", via + 1);
+        assert_eq!(quorum["has_majority"], true, "through node {}: {quorum}", via + 1);
     }
 
     // The other nodes continue, and the wiped node's broker fetches its replicas again. It lacks
@@ -327,7 +327,7 @@ fn a_cluster_of_one_grows_to_three_voters_and_moves_to_others_under_load() {
             ids.sort_unstable();
             ids
         };
-        assert_eq!((ids("voters"), ids("observers")), (vec![2, 3, 4], vec![1]), "asked node {}: {quorum}", i + 1);
+        assert_eq!((ids("voters"), ids("observers")), (vec![2, 3, 4], vec![1]), "through node {}: {quorum}", i + 1);
         assert!(ids("voters").contains(&quorum["leader"].as_i64().unwrap()), "{quorum}");
     }
     let (is_done, printed) = outcome_of(cluster.quorum(&["status"], 0));

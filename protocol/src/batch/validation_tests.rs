@@ -1,4 +1,4 @@
-//! Validation of every record, in every codec.
+//! Tests the validation of each record in a batch, with every compression codec.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Tests of single decisions, and random histories that must keep the invariants.
+//! Tests single controller decisions, and provides the [`Cluster`] fixture for the submodules.
 
 mod authorization;
 mod balancer_configs;
@@ -288,7 +288,7 @@ fn a_new_registration_ends_the_old_leadership_even_of_a_sole_replica() {
     let id = cluster.create_on("t", &[1]);
     assert_eq!(cluster.partition(id).leader, NodeId(1));
     cluster.controller.heartbeat_connection_closed(NodeId(1), cluster.epochs[&NodeId(1)]);
-    // Never fenced in between: the process was killed and is back at once.
+    // The broker is never fenced in between: its process was killed and restarted at once.
     cluster.register(1, &[(directory(1, 0), DirectoryState::Online)]).expect("registered");
     let after = cluster.partition(id);
     assert_eq!((after.leader, after.leader_epoch), (NodeId::NONE, LeaderEpoch(1)));
@@ -442,7 +442,7 @@ fn an_unclean_election_skips_a_replica_with_a_failed_log() {
     };
     let elect = |cluster: &mut Cluster| {
         let request = ElectLeadersRequest { election: ElectionRequest::Unclean, partitions: None };
-        cluster.request(ControllerRequest::ElectLeaders(request)).expect("answered");
+        cluster.request(ControllerRequest::ElectLeaders(request)).expect("a response");
         cluster.partition(id).leader
     };
     // 2 and 3 leave the ISR and stop, then 1 discards its log.
@@ -646,7 +646,7 @@ fn a_broker_low_on_disk_space_stays_in_the_isr_but_leads_only_as_a_last_resort()
     assert_eq!((cluster.partition(shared).leader, cluster.partition(shared).isr), (NodeId(2), list(&[1, 2, 3])));
     assert_eq!(cluster.partition(alone).leader, NodeId(1), "it can be read there");
     cluster.now += Duration::from_secs(10);
-    cluster.request(ControllerRequest::RebalanceLeaders).expect("answered");
+    cluster.request(ControllerRequest::RebalanceLeaders).expect("a response");
     assert_eq!(cluster.partition(shared).leader, NodeId(2), "the preferred leader is short of space");
     cluster.beat(2, space(DiskSpace::Low)).expect("heartbeat");
     assert_eq!(cluster.partition(shared).leader, NodeId(3));
@@ -701,7 +701,7 @@ fn a_full_disk_leaves_the_isr_only_where_commits_go_on_without_it() {
     cluster.heartbeat(1);
     cluster.alter_isr(three, &[2, 3, 1]).expect("there is space again");
     cluster.now += Duration::from_secs(10);
-    cluster.request(ControllerRequest::RebalanceLeaders).expect("answered");
+    cluster.request(ControllerRequest::RebalanceLeaders).expect("a response");
     assert_eq!(cluster.partition(three).leader, NodeId(1), "its leaderships come back");
 }
 
@@ -816,7 +816,7 @@ fn unclean_elections_happen_when_they_are_allowed() {
 }
 
 #[test]
-fn preferred_leaders_come_back() {
+fn leadership_returns_to_preferred_replicas() {
     let mut cluster = Cluster::with_brokers(3);
     let id = cluster.create_on("t", &[1, 2, 3]);
     let elect = |cluster: &mut Cluster| {

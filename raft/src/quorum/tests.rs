@@ -598,7 +598,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_added_with_its_new_directory_id() {
         cluster.until("it follows", || (value_of(&cluster.voter(3).image()) == Some(11)).then_some(())).await;
         let advice = cluster.voter(3).no_vote().expect("it has none");
         assert!(advice.is_missed && advice.why.contains("`rookery quorum add 3`"), "{advice}");
-        // Restarted, it does so again.
+        // After a restart, it still only observes.
         cluster.kill(3).await;
         cluster.start(3).await;
         cluster.until("it follows again", || (value_of(&cluster.voter(3).image()) == Some(11)).then_some(())).await;
@@ -609,7 +609,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_added_with_its_new_directory_id() {
         let reply = cluster.voter(3).handle(envelope.seal(&Request::Describe, None)).await;
         assert_eq!(Reply::open(reply), Ok(Reply::Refused(Refused::Identity(new))));
 
-        // And does not count: with one more voter down there is no quorum.
+        // It does not count towards a majority: with one more voter down there is no quorum.
         cluster.kill(2).await;
         Rt::sleep(Duration::from_secs(5)).await;
         let leads = |i: i32| cluster.voter(i).status().leadership.active;
@@ -631,7 +631,7 @@ fn a_wiped_voter_has_no_vote_until_it_is_added_with_its_new_directory_id() {
         cluster.kill(2).await;
         cluster.write(3).await;
         cluster.agree(3).await;
-        // A restart finds a voter, not a newcomer.
+        // After a restart, the node is still a voter.
         cluster.start(2).await;
         cluster.kill(3).await;
         let again = cluster.start(3).await;
@@ -793,7 +793,7 @@ fn a_voter_that_is_removed_while_down_learns_of_its_removal() {
         cluster.agree(3).await;
         assert!(cluster.voter(removed).no_vote().is_some());
 
-        // It is taken back with the disk it has.
+        // It is added again with its existing disk.
         cluster.add_voter(cluster.id(removed)).await;
         cluster.until("it votes", || cluster.voter(removed).no_vote().is_none().then_some(())).await;
         cluster.kill(removed % 3 + 1).await;
@@ -1450,7 +1450,7 @@ fn a_restarted_voter_elects_no_other_leader_during_the_lease() {
             cluster.network.cut.lock().retain(|(a, b)| [a.0, b.0].contains(&leader));
             let pause = Rt::thread_rng().random_range(800..1500);
             Rt::sleep(Duration::from_millis(pause)).await;
-            assert_eq!(cluster.active().await, leader, "a majority answers it");
+            assert_eq!(cluster.active().await, leader, "a majority responds to it");
             cluster.kill(responsive).await;
             cluster.start(responsive).await;
             cluster.cut_off(leader);
@@ -1574,7 +1574,7 @@ fn a_leader_that_can_send_but_not_hear_does_not_block_the_others() {
         for other in (1..=3).filter(|i| *i != old) {
             cluster.network.cut.lock().insert((NodeId(other), NodeId(old)));
         }
-        // With a batch in flight, which is sent again and again and renews the others' lease each
+        // A batch is in flight. It is resent repeatedly, and renews the other voters' lease each
         // time.
         let deaf = cluster.voter(old);
         let outcome = Rt::spawn(async move { deaf.submit(set(4)).await });

@@ -30,7 +30,7 @@ fn each_page_continues_where_the_last_one_ended() {
     assert_eq!(seen, (0..=last).collect::<Vec<_>>());
     let older = page(log, &EventQuery { before: Some(3), limit: Some(2), ..Default::default() }).unwrap();
     assert_eq!(numbers(&older), [1, 2]);
-    // Nothing new: the cursor stays, also one from beyond the end.
+    // Without new events the cursor stays unchanged, even if it is beyond the end.
     for after in [last, last + 1000] {
         let none = page(log, &EventQuery { after: Some(after), ..Default::default() }).unwrap();
         assert_eq!((none.events.len(), none.next), (0, last));

@@ -4,7 +4,7 @@ use super::*;
 use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
-/// Node 1's picture of three voters, of which node 3 was the controller.
+/// Node 1's view of three voters, of which node 3 was the controller.
 fn seen(scenario: &Scenario, down: &[i32]) -> Value {
     let observation = Observation {
         offset: scenario.image.offset,

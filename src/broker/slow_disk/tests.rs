@@ -1,4 +1,4 @@
-//! The detector on modelled disks and virtual time.
+//! Tests the slow-disk detector with modelled sync times, on virtual time.
 
 use super::detector::{Comparison, Host, watch};
 use std::cell::{Cell, RefCell};

@@ -14,7 +14,7 @@ use rookery_storage::memory_store::Fault;
 use rookery_storage::{LogStore, MemoryStore};
 use std::time::Duration;
 
-// Far above anything that should happen: a test that waits this long has failed.
+// Far longer than any expected wait: a test that reaches it has failed.
 const LONG: Duration = Duration::from_secs(60);
 const OFFSETS: &str = "__consumer_offsets";
 

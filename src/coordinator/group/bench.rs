@@ -1,5 +1,5 @@
-//! A test bench for one shard (a partition of `__consumer_offsets`): its event loop, a log, and a
-//! clock that only the test advances.
+//! A test harness for one group shard (a partition of `__consumer_offsets`): its event loop, a log,
+//! and a clock that only the test advances.
 
 use super::records::GroupChange;
 use super::*;
@@ -45,7 +45,7 @@ pub(super) struct Bench {
     /// While set, [`settle`](Self::settle) runs no effects.
     pub effects_held: bool,
     pub now: Now,
-    /// Base offset, last offset, bytes.
+    /// The base offset, last offset and bytes of each batch.
     pub log: Vec<(i64, i64, Bytes)>,
     pub log_start: i64,
     pub high_watermark: i64,
@@ -245,7 +245,7 @@ impl Bench {
         self.fail_over_knowing(lose_uncommitted, self.high_watermark);
     }
 
-    /// The same, to a broker that knows only a lower high watermark until that advances again.
+    /// Fails over to a broker that knows only a lower high watermark until that advances again.
     pub fn fail_over_knowing(&mut self, lose_uncommitted: bool, known_high_watermark: i64) {
         if lose_uncommitted {
             let high_watermark = self.high_watermark;

@@ -379,7 +379,7 @@ impl World {
             assert!(pending.take().is_some(), "an offset commit got no response");
         }
         for id in std::mem::take(&mut self.abandoned) {
-            assert!(self.bench.take(id).is_some(), "request {id} was never answered");
+            assert!(self.bench.take(id).is_some(), "request {id} got no response");
         }
     }
 }

@@ -185,7 +185,7 @@ async fn a_few_large_records_are_rewritten_only_if_most_of_their_bytes_are_dead(
 }
 
 #[tokio::test(start_paused = true)]
-async fn dead_records_stay_for_five_minutes_whoever_leads() {
+async fn dead_records_stay_for_five_minutes_under_any_leader() {
     let at_minute = |minute: i64| SIMULATED_UNIX_MS.set(Some(minute * 60_000));
     let (log, runtime) = start().await;
     let write = async |count| {

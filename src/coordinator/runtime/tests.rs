@@ -1,4 +1,5 @@
-//! The runtime with a group shard on a log in memory.
+//! Tests the coordinator runtime's loads, leases and writes, with a group shard on an in-memory
+//! log.
 
 use super::super::group::{
     CommittedPartition, CommittedTopic, FetchTopic, HeartbeatRequest, JoinGroupRequest, JoinProtocol, MemberId,

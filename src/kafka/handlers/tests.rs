@@ -140,7 +140,7 @@ impl Metadata for FixedMetadata {
                 return ready(Err(ControllerError::BrokerIdNotRegistered(broker))).boxed();
             }
             ControllerRequest::AllocateProducerIds { .. } => ControllerResponse::ProducerIds { first: 7, count: 100 },
-            other => panic!("a handler asked for {other:?}"),
+            other => panic!("a handler requested {other:?}"),
         };
         ready(Ok(reply)).boxed()
     }
@@ -330,7 +330,7 @@ impl Fixture {
             match handled {
                 Handled::Later(later) => {
                     let reply = tokio::time::timeout(LONG, later).await;
-                    handled = reply.unwrap_or_else(|_| panic!("{name} {version} is not answered"));
+                    handled = reply.unwrap_or_else(|_| panic!("{name} {version} gets no response"));
                 }
                 Handled::Reply(reply) => {
                     let read = wire::header::read_response::<R>(reply.frame.into_bytes().slice(4..), version);
@@ -497,7 +497,7 @@ async fn a_produce_releases_its_frame_while_it_waits_for_the_high_watermark() {
         let held = f.budget.take(frame.len()).await;
         assert!(f.budget.in_use() > 300_000);
         let handled = f.handlers.handle(&f.connection, frame.clone(), held).await;
-        let Handled::Later(waiting) = handled else { panic!("it is not answered before it is replicated") };
+        let Handled::Later(waiting) = handled else { panic!("the response must wait for replication") };
         assert!(frame.is_unique(), "acks={acks}: nothing refers to the frame");
         assert_eq!(f.budget.in_use(), partition_count * memory::WAITING_BYTES, "acks={acks}");
         drop(waiting);
@@ -1185,7 +1185,7 @@ async fn fetch_offsets(f: &Fixture, version: i16, group_id: &SmolStr) {
 }
 
 #[tokio::test]
-async fn every_advertised_version_of_every_api_can_be_answered() {
+async fn every_advertised_version_of_every_api_gets_a_response() {
     let f = Fixture::start();
     for row in APIS {
         for version in row.accepted.clone() {
@@ -1209,7 +1209,7 @@ async fn every_advertised_version_of_every_api_can_be_answered() {
     let covered = f.covered.lock();
     for row in APIS {
         for version in row.accepted.clone() {
-            assert!(covered.contains(&(row.key as i16, version)), "{} {version} was not asked", row.key.name());
+            assert!(covered.contains(&(row.key as i16, version)), "{} {version} was not sent", row.key.name());
         }
     }
 }

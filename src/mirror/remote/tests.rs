@@ -1,4 +1,4 @@
-//! Sources on in-memory streams. A broker's cluster id is its host name.
+//! Tests connections to in-memory sources, whose cluster ids are their brokers' host names.
 
 use super::*;
 use crate::sources::Sources;

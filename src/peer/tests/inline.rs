@@ -1,4 +1,4 @@
-//! Requests that run in their connection's task.
+//! Tests the peer requests that run in their connection's task instead of their own.
 
 use super::*;
 use futures_util::future::join_all;

@@ -1,4 +1,4 @@
-//! Fetch and ListOffsets over both tiers.
+//! Tests Fetch and ListOffsets on a partition whose records are partly in the bucket.
 
 use super::fetch_session::INITIAL_EPOCH;
 use super::remote_wait::FAILURE_DELAY;

@@ -304,7 +304,7 @@ impl World {
         let fetched = self.manager.fetch(&context, bounds, ReadUncommitted, None).await;
         let mut has_changed = false;
         for (name, offsets_or_error, end) in included(&context, &fetched) {
-            let name = *TOPICS.iter().find(|topic| named(topic) == name).expect("asked for");
+            let name = *TOPICS.iter().find(|topic| named(topic) == name).expect("it was requested");
             let (offset, last) = self.consumer.get_mut(name).expect("it reads them all");
             has_changed |= end.is_some() || *last != Some(offsets_or_error);
             *last = Some(offsets_or_error);
@@ -335,7 +335,7 @@ impl World {
         let all = once(&requested);
         let fetched = self.manager.fetch(&all, within(Duration::ZERO), ReadUncommitted, None).await;
         for (name, offsets_or_error, end) in included(&all, &fetched) {
-            let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("asked for").1;
+            let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("it was requested").1;
             // A new log start is reported only with the partition's next change.
             let high_watermark =
                 |offsets_or_error: OffsetsOrError| offsets_or_error.map(|(high_watermark, _)| high_watermark);

@@ -1,4 +1,5 @@
-//! Two brokers with their background tasks. [`ME`] has committed records that [`OTHER`] lacks.
+//! Tests diverged replicas on two brokers with their background tasks. [`ME`] has committed records
+//! that [`OTHER`] lacks.
 
 mod mirrored;
 mod retired;

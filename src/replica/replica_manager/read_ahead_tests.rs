@@ -83,7 +83,7 @@ async fn the_next_fetch_is_read_before_it_comes_and_an_error_is_not_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_smaller_fetch_gets_no_more_than_it_asks_for() {
+async fn a_smaller_fetch_gets_no_more_than_it_requests() {
     assert_eq!(CatchUp::read_ahead().await.fetch(2, 1).await, Ok(vec![2]));
 }
 
@@ -176,7 +176,7 @@ async fn a_fetch_reads_the_log_itself_if_the_read_ahead_panics() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_read_ahead_at_the_end_or_while_answers_need_the_memory() {
+async fn nothing_is_read_ahead_at_the_end_or_while_responses_need_the_memory() {
     let catch_up = CatchUp::new();
     assert_eq!(catch_up.fetch(6, 3).await, Ok(vec![6, 7, 8]));
     assert_eq!(catch_up.memory_in_use(), 0);

@@ -1,4 +1,5 @@
-//! Two brokers with the same three batches on disk, some of which get damaged.
+//! Tests the repair of damaged batches between two brokers, which start with the same three
+//! batches.
 
 use super::repair::Waiting;
 use super::*;
@@ -14,7 +15,7 @@ use rookery_raft::record::{FeatureLevel, MetadataRecord, PartitionChange};
 use rookery_storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit};
 
 const EPOCHS: [i64; 2] = [5, 6];
-/// Any byte behind the header.
+/// A byte position after the header.
 const PAYLOAD: usize = 65;
 
 struct Broker {
@@ -431,7 +432,7 @@ async fn a_log_that_cannot_be_opened_is_reported_and_copied_again() {
     assert_eq!(stored(&pair.follower.store), held, "it is in the ISR still");
     pair.append_and_publish(&[isr(1, NodeId::NONE, &[ME])]);
     pair.follower.run_round().await;
-    assert_eq!(stored(&pair.follower.store), held, "nobody leads: it may be the last copy");
+    assert_eq!(stored(&pair.follower.store), held, "no leader: it may be the last copy");
     assert_eq!(manager.damage().failed_logs, 1);
 
     pair.append_and_publish(&[isr(2, ME, &[ME])]);
@@ -502,7 +503,7 @@ fn lost(n: i32, leader: NodeId, of: NodeId) -> MetadataRecord {
 #[tokio::test]
 async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
     let mut pair = Pair::new();
-    pair.follower.partition().mark_failed("as told");
+    pair.follower.partition().mark_failed("injected");
     pair.append_and_publish(&[lost(1, NodeId::NONE, OTHER)]);
     assert_eq!(pair.follower.manager.unreported_logs(), UnreportedLogs::default(), "the controller already knows");
     pair.append_and_publish(&[lost(2, ME, OTHER)]);
@@ -519,7 +520,7 @@ async fn the_new_log_of_a_lost_replica_is_reported_to_the_controller() {
 async fn a_log_is_not_replaced_in_the_leader_epoch_in_which_it_failed() {
     let mut pair = Pair::new();
     pair.append_and_publish(&[isr(1, ME, &[ME])]);
-    pair.follower.partition().mark_failed("as told");
+    pair.follower.partition().mark_failed("injected");
     assert_eq!(pair.follower.manager.unreported_logs().lost, [P], "reported even outside the ISR");
     pair.follower.run_round().await;
     assert!(!stored(&pair.follower.store).is_empty());
@@ -534,7 +535,7 @@ async fn a_failed_log_waits_for_a_comparison_with_the_leader_from_level_7() {
         let mut pair = Pair::new();
         pair.append_and_publish(&level.as_newest());
         pair.wire.cut(ME);
-        pair.follower.partition().mark_failed("as told");
+        pair.follower.partition().mark_failed("injected");
         pair.append_and_publish(&[lost(1, ME, OTHER)]);
         pair.follower.run_round().await;
         assert_eq!(!stored(&pair.follower.store).is_empty(), is_kept, "{level}");

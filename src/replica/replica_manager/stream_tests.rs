@@ -49,7 +49,7 @@ struct Pair {
     leader: Arc<ReplicaManager>,
     follower: Arc<ReplicaManager>,
     follower_clock: Arc<TestClock>,
-    /// The leader's and the follower's.
+    /// The stores of the leader and of the follower.
     stores: [Arc<MemoryStore>; 2],
     link: Arc<Link>,
 }

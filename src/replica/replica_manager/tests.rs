@@ -377,7 +377,7 @@ async fn a_transient_refusal_causes_no_sequence_error_for_the_next_batch() {
     };
     assert_eq!(send(0), Ok(0));
     clock.advance(Duration::from_secs(8));
-    assert_eq!(send(1), Err(ReplicaError::NotLeaderOrFollower), "nobody has confirmed that it leads");
+    assert_eq!(send(1), Err(ReplicaError::NotLeaderOrFollower), "its leadership is not confirmed");
     manager.heartbeat_acknowledged(clock.now());
     assert_eq!(send(2), Err(ReplicaError::NotLeaderOrFollower), "1 came before it");
     assert_eq!((send(1), send(2)), (Ok(1), Ok(2)), "again, in order");

@@ -260,7 +260,7 @@ impl Controller {
         let request = AlterPartitionRequest { broker: from, epoch, partitions: vec![change] };
         let result = match self.request(ControllerRequest::AlterPartition(request)) {
             Ok(ControllerResponse::AlterPartition(mut results)) => results.remove(0).map(drop),
-            Ok(other) => panic!("an ISR change was answered with {other:?}"),
+            Ok(other) => panic!("an ISR change got the response {other:?}"),
             Err(error) => Err(error),
         };
         result.map_err(|error| consequence(&error) == Consequence::RollBack)

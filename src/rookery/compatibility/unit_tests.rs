@@ -1,4 +1,4 @@
-//! The configs whose effect a Rust test shows instead of a client check.
+//! Lists the configs whose effect is covered by a Rust test instead of a check with a real client.
 
 use super::checks::text_of;
 use rookery_raft::image::config_def::{TOPIC_CONFIGS, broker_configs};

@@ -285,8 +285,8 @@ impl World {
         self.heal();
         self.until_writable()?;
         self.final_checks()?;
-        let terms: usize = self.partitions.values().map(|p| p.single_leader.terms() - 1).sum();
-        self.seen.add_some("elections", terms as u64);
+        let elections: usize = self.partitions.values().map(|p| p.single_leader.epochs() - 1).sum();
+        self.seen.add_some("elections", elections as u64);
         Ok(self.seen.clone())
     }
 
@@ -353,9 +353,9 @@ impl World {
         self.poll_corruption();
         self.leave_in_turn();
         self.start_and_resume();
-        self.travel();
+        self.advance_network();
         for at in 0..self.machines.len() {
-            self.live(at)?;
+            self.advance_machine(at)?;
         }
         self.tick_clone()?;
         self.copy_disks();
@@ -367,11 +367,11 @@ impl World {
     }
 
     /// Advances the network: delivers the messages that are due, and sends the queued ones.
-    fn travel(&mut self) {
+    fn advance_network(&mut self) {
         let reached = self.network.reached(self.now);
         let reached = self.machines.iter_mut().filter(|machine| reached.contains(&machine.id));
-        reached.filter_map(Machine::running).for_each(|process| process.reach(self.now - 1));
-        self.clone.iter_mut().filter_map(Machine::running).for_each(|process| process.reach(self.now - 1));
+        reached.filter_map(Machine::running).for_each(|process| process.wake_at(self.now - 1));
+        self.clone.iter_mut().filter_map(Machine::running).for_each(|process| process.wake_at(self.now - 1));
         let hosts = self.machines.iter().map(|m| (m.id, m)).chain(self.clone.iter().map(|m| (CLONE_HOST, m)));
         let ends = hosts.clone().filter_map(|(host, m)| Some((host, m.process.as_ref()?, m.stopped.is_some())));
         let ends: BTreeMap<NodeId, End<'_>> = ends
@@ -452,7 +452,7 @@ impl World {
     }
 
     /// Runs one millisecond of a machine's disk and process.
-    fn live(&mut self, at: usize) -> Result<(), Violation> {
+    fn advance_machine(&mut self, at: usize) -> Result<(), Violation> {
         // Sync occasionally even when no request is waiting for a sync.
         let unwaited = self.desired_state.unsynced_counted && self.machines[at].store.unsynced() > 0;
         let is_written = unwaited && self.chance(50);
@@ -471,7 +471,7 @@ impl World {
         let machine = &mut self.machines[at];
         let Some(process) = machine.process.as_mut().filter(|_| machine.stopped.is_none()) else { return Ok(()) };
         if is_written {
-            process.reach(self.now - 1);
+            process.wake_at(self.now - 1);
             process.within(|| machine.store.write());
         }
         if commits {
@@ -479,7 +479,7 @@ impl World {
             if fails {
                 machine.left = durable(&machine.store);
             }
-            process.reach(self.now - 1);
+            process.wake_at(self.now - 1);
             let store = &machine.store;
             process.within(|| store.commit());
             if fails && store.loss() != Loss::Nothing {

@@ -29,8 +29,8 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("links", |seed| cluster::links::long_cut(seed).map(drop)),
     ("short_cut", |seed| cluster::links::short_cut(seed).map(drop)),
     ("follower_reads", |seed| cluster::links::follower_reads(seed).map(drop)),
-    ("deposed", |seed| cluster::schedules::deposed(seed).map(drop)),
-    ("moves", |seed| cluster::schedules::moving(seed).map(drop)),
+    ("deposed", |seed| cluster::schedules::isolated_leader(seed).map(drop)),
+    ("moves", |seed| cluster::schedules::reassignments(seed).map(drop)),
     ("exactly_once", |seed| cluster::schedules::transactions(seed).map(drop)),
     ("administration", |seed| cluster::schedules::administration(seed).map(drop)),
     ("queues", |seed| cluster::schedules::queues(seed).map(drop)),
@@ -38,8 +38,8 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("schema_failover", |seed| cluster::schemas::failover(seed).map(drop)),
     ("schema_losses", |seed| cluster::schemas::losses(seed).map(drop)),
     ("bucket_outage", |seed| cluster::tiering::outage(seed).map(drop)),
-    ("voting", |seed| cluster::schedules::voting(seed).map(drop)),
-    ("caching", |seed| cluster::schedules::caching(seed).map(drop)),
+    ("voting", |seed| cluster::schedules::voter_changes(seed).map(drop)),
+    ("caching", |seed| cluster::schedules::os_durability(seed).map(drop)),
     ("quorum", |seed| cluster::schedules::without_quorum(seed).map(drop)),
 ];
 

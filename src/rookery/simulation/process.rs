@@ -133,7 +133,7 @@ impl Process {
     }
 
     /// Advances the process to `now` for an incoming event, and keeps it awake.
-    pub fn reach(&mut self, now: u64) {
+    pub fn wake_at(&mut self, now: u64) {
         self.run_until(now);
         self.awake = now + AWAKE;
     }

@@ -1,3 +1,5 @@
+//! Tests the audit log's files: the hash chain, retention, failed writes and the queue's limits.
+
 use super::chain::Chain;
 use super::*;
 use rand::rngs::StdRng;

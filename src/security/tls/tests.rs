@@ -1,4 +1,4 @@
-//! TLS between a listener and a client, over loopback.
+//! Tests TLS between a listener and a client, over loopback.
 
 mod certificates;
 mod revocation;

@@ -26,13 +26,19 @@ fn snapshot(directory: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime)> {
 }
 
 /// Replaces `file` by `content`, or removes it, for two starts; then puts it back.
-fn assert_refused(root: &Path, file: &Path, content: Option<&[u8]>, says: &str, start: fn(&Path) -> Option<String>) {
+fn assert_refused(
+    root: &Path,
+    file: &Path,
+    content: Option<&[u8]>,
+    expected: &str,
+    start: fn(&Path) -> Option<String>,
+) {
     let original = fs::read(file).unwrap();
     content.map_or_else(|| fs::remove_file(file), |content| fs::write(file, content)).unwrap();
     let before = snapshot(root);
     for _ in 0..2 {
         let refusal = start(root).unwrap_or_else(|| panic!("started without {}", file.display()));
-        assert!(refusal.contains(says), "expected {says}: {refusal}");
+        assert!(refusal.contains(expected), "expected {expected}: {refusal}");
         assert!(snapshot(root) == before, "the directory changed without {}", file.display());
     }
     fs::write(file, original).unwrap();

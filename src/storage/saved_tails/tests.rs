@@ -1,3 +1,5 @@
+//! Tests the files of saved tails: their stored bytes, their listing, and the detection of damage.
+
 use super::format::{END, put_frame};
 use super::*;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};

@@ -1,3 +1,5 @@
+//! The `acked_durable` invariant: an acknowledged record is on enough disks, and stays in the log.
+
 use super::{Record, Violation};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,3 +1,5 @@
+//! The `compacted` invariant: compaction revives no deleted key and loses no live one.
+
 use super::Violation;
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;

@@ -1,3 +1,5 @@
+//! The `fenced_leader` invariant: a fenced broker accepts no record after its lease has expired.
+
 use super::Violation;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;

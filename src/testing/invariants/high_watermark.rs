@@ -1,3 +1,5 @@
+//! The `high_watermark` invariant: it never decreases within a leader epoch.
+
 use super::Violation;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use std::collections::BTreeMap;

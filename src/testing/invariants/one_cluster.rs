@@ -1,3 +1,5 @@
+//! The `one_cluster` invariant: all nodes of a run have the same cluster id.
+
 use super::Violation;
 use rookery_raft::ids::{ClusterId, NodeId};
 

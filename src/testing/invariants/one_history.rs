@@ -1,3 +1,5 @@
+//! The `one_history` invariant: all nodes have the same metadata at the same offset.
+
 use super::Violation;
 use rookery_raft::ids::{MetadataOffset, NodeId};
 use rookery_raft::image::MetadataImage;

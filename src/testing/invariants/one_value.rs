@@ -1,3 +1,5 @@
+//! The `one_value` invariant: an offset never holds two committed values.
+
 use super::{Record, Violation};
 use rookery_raft::ids::NodeId;
 use std::collections::BTreeMap;

@@ -36,7 +36,7 @@ struct Deletion {
 #[derive(Debug, Default)]
 pub struct Retained {
     acknowledged: Vec<Acknowledged>,
-    /// Those that had to exist at the last call of [`Self::required`], and later ones.
+    /// The records that had to exist at the last call of [`Self::required`], and later ones.
     required: BTreeMap<TopicIdPartition, Vec<Acknowledged>>,
     deletions: Vec<Deletion>,
     /// The last time at which a broker had a short retention for the topic.

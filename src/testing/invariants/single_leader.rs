@@ -1,14 +1,16 @@
+//! The `single_leader` invariant: a leader epoch has at most one leader.
+
 use super::Violation;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use std::collections::BTreeMap;
 
-/// One leader in a leader epoch.
+/// The leader of each leader epoch so far.
 #[derive(Default)]
 pub struct SingleLeader(BTreeMap<LeaderEpoch, NodeId>);
 
 impl SingleLeader {
     /// How many epochs had a leader.
-    pub fn terms(&self) -> usize {
+    pub fn epochs(&self) -> usize {
         self.0.len()
     }
 

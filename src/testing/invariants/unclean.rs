@@ -1,3 +1,5 @@
+//! The `unclean` invariant: an unclean election loses no record that the new leader has on disk.
+
 use super::acked_durable::value_at;
 use super::{AckedDurable, OneValue, PartitionInvariants, Record, Violation};
 use rookery_raft::ids::{LeaderEpoch, NodeId};

@@ -6,8 +6,8 @@ use crate::facts::Facts;
 use crate::figures::{Figure, Figures, Goal, Unit};
 use crate::history::{Clock, Header, History, Journal, Op, Time, load_lines, path};
 use crate::lab::{Lab, Stop};
-use crate::reader::Whole;
-use crate::run::{Place, create_topic};
+use crate::reader::PartitionContents;
+use crate::run::{CommonArguments, create_topic};
 use crate::workload::{Client, Goal as Target, Library, Plan, RECORD_BYTES, Role};
 use crate::{reader, report};
 use anyhow::{Result, bail};
@@ -27,14 +27,14 @@ pub struct Bench {
     pub figures: Figures,
     pub dir: PathBuf,
     /// The paths of the programs, and their settings.
-    pub place: Place,
+    pub place: CommonArguments,
     /// The number of topics created so far.
     topics: usize,
 }
 
 impl Bench {
     /// Creates a lab with `nodes` nodes and a directory for the measurement `name`.
-    pub fn create(nodes: i32, place: &Place, stop: Stop, name: &str, versions: &[String]) -> Result<Bench> {
+    pub fn create(nodes: i32, place: &CommonArguments, stop: Stop, name: &str, versions: &[String]) -> Result<Bench> {
         let lab = Lab::create(nodes)?;
         let dir = place.directory_for(name)?;
         let clients = vec![Library::Librdkafka.name().to_owned()];
@@ -97,7 +97,7 @@ impl Bench {
 
     /// Reads a whole partition. Retries, because leadership may move back to the preferred replica
     /// during the read.
-    pub fn whole(&self, brokers: &[i32], target: &Target, p: i32) -> Result<Whole> {
+    pub fn whole(&self, brokers: &[i32], target: &Target, p: i32) -> Result<PartitionContents> {
         let end = Instant::now() + READ_MAX;
         loop {
             match reader::whole(brokers, &target.topic, p) {

@@ -10,11 +10,11 @@ use crate::cluster::Cluster;
 use crate::facts::Facts;
 use crate::figures::{Goal, Unit};
 use crate::history::{Clock, History, Line, Op};
-use crate::hogs::{Condition, DiskProbe, Harsh};
+use crate::hogs::{ActiveConditions, Condition, DiskProbe};
 use crate::lab::Stop;
 use crate::nodes::{EventView, Nodes, Role as NodeRole, counter};
-use crate::reader::Whole;
-use crate::run::{NODES, Place};
+use crate::reader::PartitionContents;
+use crate::run::{CommonArguments, NODES};
 use crate::workload::{Client, Library, Role};
 use crate::{checkers, report};
 use anyhow::{Context, Result, bail};
@@ -48,7 +48,7 @@ pub struct CalmArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: Place,
+    place: CommonArguments,
 }
 
 /// The counters: a name, the event kinds, and whether any such events are allowed. A change of
@@ -97,7 +97,7 @@ pub fn run(arguments: &CalmArguments, stop: Stop) -> Result<ExitCode> {
         all.push((names.as_str(), conditions_of(names)?));
     }
     let dir = arguments.place.directory_for("calm")?;
-    let place = Place { dir: Some(dir.clone()), ..arguments.place.clone() };
+    let place = CommonArguments { dir: Some(dir.clone()), ..arguments.place.clone() };
     let mut nodes = Nodes::new(&place.rookery, &dir, &[NodeRole::Both; 3], &place.settings)?;
     let mut bench = Bench::create(NODES, &place, stop, "calm", &[nodes.version()])?;
     nodes.start_all(&bench.lab, &bench.stop)?;
@@ -131,7 +131,8 @@ fn measure_period(
     let mut seen = EventWatcher::begin(nodes)?;
     let isolated_before = isolations(nodes)?;
     let (began, disk) = (Clock::now(), DiskProbe::start(&bench.dir));
-    let mut harsh = Harsh::begin(&bench.lab, conditions, &nodes.ids(), &bench.place.runtimes.programs, &bench.dir)?;
+    let mut harsh =
+        ActiveConditions::begin(&bench.lab, conditions, &nodes.ids(), &bench.place.runtimes.programs, &bench.dir)?;
     report::print_line(&format!("{names}: for {} s", arguments.seconds));
     let end = Instant::now() + Duration::from_secs(arguments.seconds);
     while Instant::now() < end {
@@ -143,7 +144,7 @@ fn measure_period(
             bail!("{}", gone.join("; "));
         }
     }
-    let effect = harsh.seen()?;
+    let effect = harsh.evidence()?;
     report::print_line(&format!("{names}: {effect}"));
     bench.note(format!("{names}: {effect}"))?;
     harsh.end(&bench.lab)?;
@@ -152,7 +153,7 @@ fn measure_period(
     let slowest = disk.iter().copied().fold(0.0, f64::max);
     if slowest > HUNG_DISK_MS {
         report::print_line(&format!(
-            "{names}: the disk took {slowest:.0} ms for one synced write: it hung, whoever kept it busy"
+            "{names}: the disk took {slowest:.0} ms for one synced write: that counts as a hung disk"
         ));
     }
     bench.stop.sleep(AFTER)?;
@@ -174,7 +175,7 @@ fn measure_period(
     bench.keep(&of, "isolations", Unit::Count, Goal::none(), vec![(isolations(nodes)? - isolated_before) as f64])?;
     bench.keep(&of, "terms of the quorum", Unit::Count, Goal::none(), vec![seen.terms(nodes)? as f64])?;
     for p in 0..target.partitions {
-        let Whole { leader, epoch, rows, batches } = bench.whole(&nodes.brokers(), &target, p)?;
+        let PartitionContents { leader, epoch, rows, batches } = bench.whole(&nodes.brokers(), &target, p)?;
         let read = Line { t: Clock::now(), op: Op::Read { pass: 0, p, leader, epoch, rows, batches } };
         history.by.push(("reader".to_owned(), vec![read]));
     }

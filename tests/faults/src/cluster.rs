@@ -35,7 +35,7 @@ pub trait Cluster: DerefMut<Target = Processes> {
     /// The active controller.
     fn controller(&self) -> Result<i32>;
     /// The reasons why the cluster is unhealthy. Empty if it is healthy.
-    fn trouble(&self) -> Vec<String>;
+    fn problems(&self) -> Vec<String>;
     /// Where the nodes keep their data.
     fn data(&self) -> Vec<PathBuf>;
 
@@ -72,13 +72,13 @@ pub trait Cluster: DerefMut<Target = Processes> {
     fn await_healthy(&mut self, stop: &Stop) -> Result<crate::history::Time> {
         let (timeout, end) = (self.wait_timeout(), Instant::now() + self.wait_timeout());
         loop {
-            let trouble = self.trouble();
+            let trouble = self.problems();
             if trouble.is_empty() {
                 return Ok(Clock::now());
             }
             let gone = self.unexpected_exits();
             if Instant::now() > end || !gone.is_empty() {
-                bail!("not well after {} s: {}", timeout.as_secs(), [gone, trouble].concat().join("; "));
+                bail!("not healthy after {} s: {}", timeout.as_secs(), [gone, trouble].concat().join("; "));
             }
             stop.sleep(Duration::from_millis(50))?;
         }

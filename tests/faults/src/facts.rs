@@ -240,7 +240,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Every observation of a value at an offset, as (time, observer, partition, offset, value).
-    pub fn placed(&self) -> impl Iterator<Item = (Time, String, i32, Offset, Value)> + '_ {
+    pub fn observations(&self) -> impl Iterator<Item = (Time, String, i32, Offset, Value)> + '_ {
         let acks = self.acks.iter().filter(|a| a.o >= 0).map(|a| (a.t, "an ack".to_owned(), a.p, a.o, a.v));
         let row = |t: Time, who: String, p: i32| move |&(o, v): &(Offset, Value)| (t, who.clone(), p, o, v);
         let polls = self.polls.iter().chain(self.delivered.iter().map(|(_, poll)| poll));
@@ -252,9 +252,9 @@ impl<'a> Facts<'a> {
     }
 
     /// Offsets that are known to hold a record, by partition.
-    pub fn held(&self) -> HashMap<i32, HashSet<Offset>> {
+    pub fn occupied_offsets(&self) -> HashMap<i32, HashSet<Offset>> {
         let mut held: HashMap<i32, HashSet<Offset>> = HashMap::new();
-        for (_, _, p, o, _) in self.placed() {
+        for (_, _, p, o, _) in self.observations() {
             held.entry(p).or_default().insert(o);
         }
         held

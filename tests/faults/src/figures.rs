@@ -115,7 +115,7 @@ fn load(path: &Path) -> Result<Vec<Figure>> {
 }
 
 /// Prints the table of stored runs. Repetitions of the same case count together.
-pub fn again(runs: &[PathBuf]) -> Result<ExitCode> {
+pub fn show_stored(runs: &[PathBuf]) -> Result<ExitCode> {
     let mut all = Vec::new();
     for run in runs {
         all.extend(load(&file_of(run))?);
@@ -193,8 +193,7 @@ fn judge(goal: &Goal, all: &[Figure], of: &Figure) -> (Vec<String>, bool) {
     (comparisons, met)
 }
 
-/// Prints a table with a row per case and broker, then a line per goal. Returns whether all are
-/// met.
+/// Prints a row per case and broker, then a line per goal. Returns whether all goals are met.
 fn show(all: &[Figure]) -> bool {
     let lines = table(all);
     print_line("");
@@ -297,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_come_back_from_their_file() {
+    fn figures_are_read_back_from_their_file() {
         let dir = tempfile::tempdir().unwrap();
         let mut file = Figures::open(dir.path()).unwrap();
         file.add(&figure("kill", "rookery", "gap", Unit::Seconds, &[0.5], Goal::of(0.3, None))).unwrap();

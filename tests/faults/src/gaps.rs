@@ -15,10 +15,10 @@ use crate::cluster::Cluster;
 use crate::faults::between;
 use crate::figures::{Goal, Unit};
 use crate::history::Clock;
-use crate::kafka::{KafkaNodes, KafkaPlace};
+use crate::kafka::{KafkaArguments, KafkaNodes};
 use crate::lab::{Port, Stop};
 use crate::nodes::{Nodes, Role as NodeRole};
-use crate::run::{NODES, Place, seconds};
+use crate::run::{CommonArguments, NODES, seconds};
 use crate::workload::{Library, Role};
 use crate::{facts, probe, report};
 use anyhow::{Result, bail};
@@ -59,9 +59,9 @@ pub struct GapsArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: Place,
+    place: CommonArguments,
     #[command(flatten)]
-    kafka: KafkaPlace,
+    kafka: KafkaArguments,
 }
 
 /// The broker implementation.
@@ -137,7 +137,7 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
         subjects.push(Subject { cluster, healed_at: BTreeMap::new() });
     }
     let versions: Vec<String> = subjects.iter().map(|s| s.cluster.version()).collect();
-    let place = Place { dir: Some(dir), ..place.clone() };
+    let place = CommonArguments { dir: Some(dir), ..place.clone() };
     let mut bench = Bench::create(NODES, &place, stop, "gaps", &versions)?;
     let mut running = None;
     for action in &arguments.actions {

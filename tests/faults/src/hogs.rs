@@ -38,7 +38,7 @@ pub enum Condition {
 }
 
 /// Active conditions. They last until this is ended or dropped.
-pub struct Harsh {
+pub struct ActiveConditions {
     processes: Vec<Child>,
     pumps: Vec<Pump>,
     files: PathBuf,
@@ -46,10 +46,16 @@ pub struct Harsh {
     idle_before: (u64, u64),
 }
 
-impl Harsh {
+impl ActiveConditions {
     /// Starts the conditions. `dir` must be on the nodes' disk.
-    pub fn begin(lab: &Lab, conditions: &[Condition], nodes: &[i32], programs: &Path, dir: &Path) -> Result<Harsh> {
-        let mut harsh = Harsh {
+    pub fn begin(
+        lab: &Lab,
+        conditions: &[Condition],
+        nodes: &[i32],
+        programs: &Path,
+        dir: &Path,
+    ) -> Result<ActiveConditions> {
+        let mut harsh = ActiveConditions {
             processes: Vec::new(),
             pumps: Vec::new(),
             files: dir.join("hogs"),
@@ -95,7 +101,7 @@ impl Harsh {
     }
 
     /// Describes the evidence for the conditions. Fails if one was not in effect.
-    pub fn seen(&mut self) -> Result<String> {
+    pub fn evidence(&mut self) -> Result<String> {
         for process in &mut self.processes {
             if let Some(status) = process.try_wait()? {
                 bail!("a process that was to keep the machine busy ended: {status}");
@@ -119,7 +125,7 @@ impl Harsh {
     }
 }
 
-impl Drop for Harsh {
+impl Drop for ActiveConditions {
     fn drop(&mut self) {
         for process in &mut self.processes {
             let children = format!("/proc/{0}/task/{0}/children", process.id());

@@ -34,7 +34,7 @@ fn request(address: SocketAddr, head: &str, body: &str, timeout: Duration) -> Re
     let mut response = Vec::new();
     stream.read_to_end(&mut response)?;
     let response = String::from_utf8_lossy(&response);
-    let (head, body) = response.split_once("\r\n\r\n").context("no HTTP answer")?;
+    let (head, body) = response.split_once("\r\n\r\n").context("no HTTP response")?;
     let status = head.split(' ').nth(1).and_then(|s| s.parse().ok()).context("no HTTP status")?;
     Ok((status, body.to_owned()))
 }

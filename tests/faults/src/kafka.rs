@@ -30,7 +30,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The command-line options for Apache Kafka.
 #[derive(Debug, Clone, clap::Args)]
-pub struct KafkaPlace {
+pub struct KafkaArguments {
     /// Directory with Apache Kafka's jars, as printed by `tests/clients/setup kafka`
     #[arg(long, env = "KAFKA_LIBS")]
     pub kafka_libs: Option<PathBuf>,
@@ -64,7 +64,7 @@ impl DerefMut for KafkaNodes {
 
 impl KafkaNodes {
     /// Nodes that are not started yet; their data and logs will be in `dir`.
-    pub fn new(place: &KafkaPlace, dir: &Path, count: i32) -> Result<KafkaNodes> {
+    pub fn new(place: &KafkaArguments, dir: &Path, count: i32) -> Result<KafkaNodes> {
         let how = "`tests/clients/setup kafka` fetches Apache Kafka from Maven Central (needs java and mvn) and prints \
                    a folder: say KAFKA_LIBS=FOLDER/libs, or take kafka out of BROKERS=";
         let libs = place.kafka_libs.as_ref().with_context(|| format!("no Apache Kafka here. {how}"))?;
@@ -209,7 +209,7 @@ impl Cluster for KafkaNodes {
         Ok(self.quorum()?.leader_id)
     }
 
-    fn trouble(&self) -> Vec<String> {
+    fn problems(&self) -> Vec<String> {
         let mut trouble = Vec::new();
         for id in self.ids() {
             match self.trouble_at(id) {

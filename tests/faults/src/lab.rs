@@ -48,7 +48,7 @@ impl Port {
     }
 
     /// The names of the veth pair that a packet pump adds: its ends at the pump and at the bridge.
-    pub fn extension(self) -> (String, String) {
+    pub fn pump_interfaces(self) -> (String, String) {
         (format!("{}i", self.interface()), format!("{}o", self.interface()))
     }
 
@@ -160,7 +160,7 @@ impl Lab {
         for drop in drops {
             let set = |ports: &[Port]| {
                 // Also match the interface that a packet pump adds.
-                let ends = ports.iter().flat_map(|p| [p.interface(), p.extension().1]);
+                let ends = ports.iter().flat_map(|p| [p.interface(), p.pump_interfaces().1]);
                 let names: Vec<String> = ends.map(|name| format!("\"{name}\"")).collect();
                 format!("{{ {} }}", names.join(", "))
             };
@@ -309,7 +309,7 @@ impl Stop {
 }
 
 /// Runs `work` on its own thread. SIGINT and SIGTERM only set its stop flag, so that it cleans up.
-pub fn attended(work: impl FnOnce(Stop) -> Result<ExitCode> + Send + 'static) -> Result<ExitCode> {
+pub fn run_interruptible(work: impl FnOnce(Stop) -> Result<ExitCode> + Send + 'static) -> Result<ExitCode> {
     let stop = Stop::default();
     let stop_requested = stop.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

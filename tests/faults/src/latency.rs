@@ -15,7 +15,7 @@ use crate::history::{Clock, History, Time};
 use crate::lab::Stop;
 use crate::nodes::{Nodes, Role as NodeRole};
 use crate::report;
-use crate::run::Place;
+use crate::run::CommonArguments;
 use crate::workload::{Library, Role};
 use anyhow::{Result, bail};
 use clap::ValueEnum;
@@ -49,7 +49,7 @@ pub struct LatencyArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: Place,
+    place: CommonArguments,
 }
 
 /// How the controller changes.
@@ -91,7 +91,7 @@ struct Window {
 /// Measures each case on a cluster of its own.
 pub fn run(arguments: &LatencyArguments, stop: Stop) -> Result<ExitCode> {
     let dir = arguments.place.directory_for("latency")?;
-    let place = Place { dir: Some(dir.clone()), ..arguments.place.clone() };
+    let place = CommonArguments { dir: Some(dir.clone()), ..arguments.place.clone() };
     let nodes_of = |change: &Change| {
         let dir = dir.join(change.name().replace(' ', "-"));
         std::fs::create_dir_all(&dir)?;
@@ -139,10 +139,7 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
         }
         bench.note(format!("{}: node {before} until {began}, then node {after}", change.name()))?;
         let took = milliseconds(done - began);
-        report::print_line(&format!(
-            "{} {n}: node {before} → {after}, asked and answered in {took:.1} ms",
-            change.name()
-        ));
+        report::print_line(&format!("{} {n}: node {before} → {after}, the request took {took:.1} ms", change.name()));
         let length = u64::try_from(length.as_nanos())?;
         windows.push(Window { steady: (steady, steady + length), changed: (began, began + length) });
         if change == Change::KillController {

@@ -136,13 +136,13 @@ fn main() -> ExitCode {
 
 fn dispatch(command: Command) -> Result<ExitCode> {
     match command {
-        Command::Run(arguments) => lab::attended(move |stop| run::run(&arguments, stop)),
-        Command::Check { run } => report::again(&run),
-        Command::Gaps(arguments) => lab::attended(move |stop| gaps::run(&arguments, stop)),
-        Command::Latency(arguments) => lab::attended(move |stop| latency::run(&arguments, stop)),
-        Command::Rolling(arguments) => lab::attended(move |stop| rolling::run(&arguments, stop)),
-        Command::Calm(arguments) => lab::attended(move |stop| calm::run(&arguments, stop)),
-        Command::Table { runs } => figures::again(&runs),
+        Command::Run(arguments) => lab::run_interruptible(move |stop| run::run(&arguments, stop)),
+        Command::Check { run } => report::check_stored(&run),
+        Command::Gaps(arguments) => lab::run_interruptible(move |stop| gaps::run(&arguments, stop)),
+        Command::Latency(arguments) => lab::run_interruptible(move |stop| latency::run(&arguments, stop)),
+        Command::Rolling(arguments) => lab::run_interruptible(move |stop| rolling::run(&arguments, stop)),
+        Command::Calm(arguments) => lab::run_interruptible(move |stop| calm::run(&arguments, stop)),
+        Command::Table { runs } => figures::show_stored(&runs),
         Command::Here => Ok(match lab::Lab::create(run::NODES) {
             Ok(_) => ExitCode::SUCCESS,
             Err(why) => {

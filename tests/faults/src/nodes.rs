@@ -185,7 +185,7 @@ impl Nodes {
     pub fn view(&self) -> Result<View> {
         let views = || self.ids().into_iter().filter_map(|id| view(id).ok());
         let newest = || views().max_by_key(|v| (v.quorum.controller.is_some(), v.quorum.term));
-        (0..ATTEMPTS).find_map(|_| newest()).context("no node answers")
+        (0..ATTEMPTS).find_map(|_| newest()).context("no node responds")
     }
 
     /// Where a node keeps its data.
@@ -298,7 +298,7 @@ impl Cluster for Nodes {
         self.view()?.quorum.controller.map(|c| c.node_id).context("no active controller")
     }
 
-    fn trouble(&self) -> Vec<String> {
+    fn problems(&self) -> Vec<String> {
         let mut trouble = Vec::new();
         for id in self.ids() {
             if let Err(error) = self.ready(id) {

@@ -32,7 +32,7 @@ pub const RECORD_BYTES_MAX: usize = 1 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of reading a whole partition.
-pub struct Whole {
+pub struct PartitionContents {
     /// The leader that served the read.
     pub leader: i32,
     /// Its leader epoch.
@@ -59,7 +59,7 @@ pub fn any<T>(nodes: &[i32], query: impl Fn(&mut Wire, Instant) -> Result<T>) ->
 /// A topic as any node describes it.
 pub fn describe(nodes: &[i32], topic: &str) -> Result<(MetadataResponse, MetadataResponseTopic)> {
     let metadata = any(nodes, |wire, deadline| wire.metadata(Some(topic), deadline))?;
-    let described = metadata.topics.first().cloned().context("nothing was said of the topic")?;
+    let described = metadata.topics.first().cloned().context("the response lacks the topic")?;
     if described.error_code != 0 {
         bail!("topic {topic}: {}", explain(described.error_code));
     }
@@ -174,7 +174,7 @@ impl Leader {
     }
 
     /// Reads at least these offsets, and passes each record to `visitor`.
-    pub fn read(&mut self, offsets: Range<Offset>, mut visitor: impl FnMut(&Record)) -> Result<Whole> {
+    pub fn read(&mut self, offsets: Range<Offset>, mut visitor: impl FnMut(&Record)) -> Result<PartitionContents> {
         let p = self.p;
         let Range { start: mut next, end } = offsets;
         let (mut rows, mut batches) = (Vec::new(), Vec::new());
@@ -209,17 +209,17 @@ impl Leader {
                 bail!("partition {p} ends at {end}, but nothing comes from {next}");
             }
         }
-        Ok(Whole { leader: self.id, epoch: self.epoch, rows, batches })
+        Ok(PartitionContents { leader: self.id, epoch: self.epoch, rows, batches })
     }
 }
 
 /// Reads one partition.
-pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<Whole> {
+pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<PartitionContents> {
     visit(nodes, topic, p, |_| ())
 }
 
 /// Reads one partition, and passes each record to `visitor`.
-pub fn visit(nodes: &[i32], topic: &str, p: i32, visitor: impl FnMut(&Record)) -> Result<Whole> {
+pub fn visit(nodes: &[i32], topic: &str, p: i32, visitor: impl FnMut(&Record)) -> Result<PartitionContents> {
     let mut leader = Leader::connect(nodes, topic, p)?;
     let offsets = leader.offsets()?;
     leader.read(offsets, visitor)

@@ -35,7 +35,7 @@ pub fn print_line(line: &str) {
 }
 
 /// Checks a stored run, prints its report, draws its chart, and returns the exit code.
-pub fn again(run: &Path) -> Result<ExitCode> {
+pub fn check_stored(run: &Path) -> Result<ExitCode> {
     let history = History::load(run)?;
     let facts = Facts::of(&history);
     let anomalies = checkers::all(&facts);

@@ -17,8 +17,8 @@ use crate::history::{Clock, History, Op, Time};
 use crate::lab::Stop;
 use crate::nodes::{Nodes, Role as NodeRole};
 use crate::probe::Writers;
-use crate::reader::Whole;
-use crate::run::{NODES, Place, seconds};
+use crate::reader::PartitionContents;
+use crate::run::{CommonArguments, NODES, seconds};
 use crate::workload::{Client, Goal as Target, Library, Role};
 use crate::{checkers, report};
 use anyhow::{Context, Result, bail};
@@ -44,7 +44,7 @@ pub struct RollingArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: Place,
+    place: CommonArguments,
 }
 
 /// One node's restart.
@@ -61,7 +61,7 @@ struct Restart {
 /// Repeats the rolling restart, and prints the results.
 pub fn run(arguments: &RollingArguments, stop: Stop) -> Result<ExitCode> {
     let dir = arguments.place.directory_for("rolling")?;
-    let place = Place { dir: Some(dir.clone()), ..arguments.place.clone() };
+    let place = CommonArguments { dir: Some(dir.clone()), ..arguments.place.clone() };
     let mut nodes = Nodes::new(&place.rookery, &dir, &[NodeRole::Both; 3], &place.settings)?;
     let mut bench = Bench::create(NODES, &place, stop, "rolling", &[nodes.version()])?;
     nodes.start_all(&bench.lab, &bench.stop)?;
@@ -119,7 +119,7 @@ fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Resu
     let status = nodes.wait(node)?;
     let left = Clock::now();
     if !status.success() {
-        bail!("node {node} was asked to leave and ended with {status}");
+        bail!("node {node} got SIGTERM and exited with {status}");
     }
     nodes.start(&bench.lab, node)?;
     let well = nodes.await_healthy(&bench.stop)?;
@@ -177,7 +177,7 @@ fn judge(
         bench.keep(&of, &format!("notices, {name}"), Unit::Count, None, vec![notices as f64])?;
     }
     for p in 0..target.partitions {
-        let Whole { leader, epoch, rows, batches } = bench.whole(&brokers, target, p)?;
+        let PartitionContents { leader, epoch, rows, batches } = bench.whole(&brokers, target, p)?;
         bench.journal.write(Op::Read { pass: 0, p, leader, epoch, rows: rows.clone(), batches: batches.clone() })?;
         let read = crate::history::Line { t: Clock::now(), op: Op::Read { pass: 0, p, leader, epoch, rows, batches } };
         history.by.push(("reader".to_owned(), vec![read]));

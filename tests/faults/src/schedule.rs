@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mixture_can_be_asked_for_by_name() {
+    fn a_mixture_can_be_selected_by_name() {
         for (names, _) in dealt(3, &["kill-leader+loss-leader"], 5) {
             assert_eq!(names, ["kill-leader", "loss-leader"]);
         }

@@ -64,7 +64,7 @@ impl Wire {
         self.read(&mut body, deadline)?;
         let (header, response) = read_response::<R>(body.into(), version)?;
         if header.correlation_id != self.correlation_id {
-            bail!("the broker answered another request");
+            bail!("the response is for another request");
         }
         Ok(response)
     }
@@ -146,7 +146,7 @@ impl Wire {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
         let response = self.request(&request, CREATE_TOPICS, deadline)?;
-        let result = response.topics.first().context("the broker said nothing of the topic")?;
+        let result = response.topics.first().context("the response lacks the topic")?;
         match result.error_code {
             0 => Ok(()),
             code if code == ErrorCode::TopicAlreadyExists.code() => Ok(()),

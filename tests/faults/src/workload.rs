@@ -70,7 +70,7 @@ impl Library {
 
 /// The paths of the client libraries, which `tests/clients/setup` installs.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Runtimes {
+pub struct ClientPaths {
     /// Directory from `tests/clients/setup confluent`
     #[arg(long, env = "FAULTS_LIBRDKAFKA")]
     librdkafka: Option<PathBuf>,
@@ -160,7 +160,7 @@ pub struct Client {
 
 impl Plan {
     /// Starts the client.
-    pub fn start(&self, lab: &Lab, runtimes: &Runtimes, run: &Path, goal: &Goal) -> Result<Client> {
+    pub fn start(&self, lab: &Lab, runtimes: &ClientPaths, run: &Path, goal: &Goal) -> Result<Client> {
         let mut command = match self.library {
             Library::Librdkafka => {
                 let folder = runtimes.librdkafka.as_ref().context("no librdkafka: tests/faults/run sets it up")?;
@@ -197,7 +197,7 @@ impl Plan {
 }
 
 /// The Java programs, compiled into the library's `folder` once for each version of their sources.
-fn java_classes(runtimes: &Runtimes, folder: &Path) -> Result<PathBuf> {
+fn java_classes(runtimes: &ClientPaths, folder: &Path) -> Result<PathBuf> {
     let sources = ["Workload.java", "ExactlyOnce.java", "Share.java", "Administration.java"]
         .map(|file| runtimes.programs.join(file));
     let mut hasher = DefaultHasher::new();

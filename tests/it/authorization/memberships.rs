@@ -14,7 +14,7 @@ use std::net::TcpStream;
 
 const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 
-/// Asks a broker for its decision, which precedes the check of the partition's leader.
+/// Whether a broker authorizes a write. That check precedes the check of the partition's leader.
 fn may_write(stream: &mut TcpStream, topic: &str) -> bool {
     let response = call_on(stream, 9, &requests::produce(&[(topic.into(), Default::default())], false));
     response.responses[0].partition_responses[0].error_code != DENIED

@@ -1,4 +1,4 @@
-//! `apply.files` and `KAFKA_CREATE_TOPICS`.
+//! Tests the resources that a node declares at startup: `apply.files` and `KAFKA_CREATE_TOPICS`.
 
 use super::NO_CHANGES;
 use super::holding::AUTHORIZER;

@@ -1,4 +1,4 @@
-//! A team that owns one prefix helps itself on the Kafka port, and gains nothing else there.
+//! A team that owns a name prefix manages its resources on the Kafka port, and can reach no others.
 
 use super::matrix::{MATRIX, Row};
 use super::{Client, PASSWORD, secured_node};

@@ -1,4 +1,4 @@
-//! After a drill or a return, a mirror follows its source again without a new copy.
+//! After a failover drill or a return, a mirror follows its source again without a new copy.
 
 use super::*;
 use crate::harness::{expected, rookery};

@@ -1,4 +1,4 @@
-//! What a running mirror copies, follows and refuses.
+//! Tests what a running mirror copies, which changes it follows, and which it refuses.
 
 use super::*;
 use crate::harness::expected;

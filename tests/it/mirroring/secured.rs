@@ -1,4 +1,4 @@
-//! Two clusters with TLS, SCRAM and ACLs.
+//! Tests mirroring and promotion between two clusters with TLS, SCRAM and ACLs.
 
 use super::*;
 use crate::harness::expected;

@@ -1,4 +1,4 @@
-//! Failover, and both forms of `reverse`.
+//! Tests a mirror's failover, and both forms of `reverse`, which move topics back to their source.
 
 use super::*;
 use crate::harness::{expected, rookery};

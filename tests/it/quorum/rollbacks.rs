@@ -1,4 +1,4 @@
-//! A voter returns with an older copy of its data directory.
+//! Tests the metadata quorum when a voter returns with an older copy of its data directory.
 
 use crate::harness::{Cluster, metadata, rookery};
 use std::fs;

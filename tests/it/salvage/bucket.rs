@@ -1,4 +1,4 @@
-//! A salvage gives up no record that the bucket has.
+//! A salvage loses no record that the bucket has.
 
 use super::exits::{create, erase_last};
 use super::{accept_losses, reported, warnings};

@@ -1,4 +1,4 @@
-//! Topics share the registry's memory.
+//! One topic cannot take all of the schema registry's memory from the others.
 
 use super::{Client, avro, refused, register, secured_node};
 use serde_json::json;

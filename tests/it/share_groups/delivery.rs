@@ -1,4 +1,4 @@
-//! Which member gets which record, and when.
+//! Tests which member of a share group gets which record, and when.
 
 use super::*;
 use crate::mirroring::await_text;

@@ -1,4 +1,4 @@
-//! What survives `kill -9`, and the calls between nodes.
+//! Tests share groups across several nodes: forwarded calls, and the state that survives `kill -9`.
 
 use super::*;
 use crate::harness::{agent, call_on, metadata};

@@ -1,4 +1,4 @@
-//! The head of a compacted, tiered topic.
+//! The head of a compacted, tiered topic keeps every update through uploads and failovers.
 
 use super::*;
 use serde_json::json;

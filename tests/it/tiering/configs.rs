@@ -1,4 +1,4 @@
-//! Kafka's topic configs for tiering.
+//! Tests that Kafka's topic configs for tiered storage take effect.
 
 use super::*;
 use rookery_api::RestoredTopic;

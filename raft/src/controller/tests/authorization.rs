@@ -1,4 +1,4 @@
-//! The nodes' authorizer settings, and the owners of dead letters.
+//! Tests how the controller stores the nodes' authorizer settings and the owners of dead letters.
 
 use crate::controller::config_control::ConfigControl;
 use crate::controller::{AlterConfigsRequest, Author, Batch, Controller, ControllerConfig};

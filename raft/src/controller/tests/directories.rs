@@ -1,4 +1,4 @@
-//! Assignments of replicas to log directories.
+//! Tests how the controller records the assignment of replicas to log directories.
 
 use super::stamps::submit;
 use super::*;

@@ -1,4 +1,4 @@
-//! The events that decisions produce, with their causes.
+//! Tests the events, and their causes, that the controller's decisions add to the event log.
 
 use super::*;
 use crate::image::events::{

@@ -1,4 +1,5 @@
-//! What keeps decisions small in a large cluster.
+//! Tests the replica index and the bounds on entries, which keep decisions small in a large
+//! cluster.
 
 use super::*;
 

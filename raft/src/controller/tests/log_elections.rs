@@ -1,4 +1,4 @@
-//! Elections that compare logs: each rule and wait on its own.
+//! Tests each rule and each wait of the leader elections that compare the replicas' logs.
 
 mod model;
 

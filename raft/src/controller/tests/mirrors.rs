@@ -1,4 +1,4 @@
-//! Mirrors. Every command passes through the log's encoding and a snapshot.
+//! Tests the controller's mirror commands. Each passes through the log's encoding and a snapshot.
 
 mod attaching;
 mod formats;

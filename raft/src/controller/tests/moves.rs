@@ -1,4 +1,4 @@
-//! Reassignments.
+//! Tests how the controller starts, completes and cancels partition reassignments.
 
 use super::*;
 

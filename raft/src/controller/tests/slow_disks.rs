@@ -1,4 +1,4 @@
-//! Brokers whose disks are marked as slow.
+//! Tests when the controller keeps a broker whose disk is marked as slow out of the ISR.
 
 use super::stamps::submit;
 use super::*;

@@ -1,4 +1,4 @@
-//! Stamps of brokers against rolled-back metadata and rolled-back disks.
+//! Tests how the stamps in brokers' requests reveal rolled-back metadata and rolled-back disks.
 
 use super::*;
 use crate::delta::MetadataLoader;

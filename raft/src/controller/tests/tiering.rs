@@ -1,4 +1,4 @@
-//! Tiered storage. Every command passes through the log's encoding and a snapshot.
+//! Tests the controller's tiering commands. Each passes through the log's encoding and a snapshot.
 
 mod configs;
 mod formats;
@@ -17,7 +17,7 @@ const TAKE_OVER: TieringCommand = TieringCommand::Claim { id: BUCKET, takes_over
 pub(super) const ON: &str = "remote.storage.enable=true";
 const OFF: &str = "remote.storage.enable=false remote.log.delete.on.disable=true";
 
-/// One broker, a claim, and the tiered topic `t`.
+/// A cluster with one broker, a claimed bucket and the tiered topic `t`.
 fn tiered() -> (Cluster, TopicIdPartition) {
     let mut cluster = Cluster::with_brokers(1);
     send(&mut cluster, CLAIM).unwrap();
@@ -98,7 +98,7 @@ fn every_check_of_a_commit_is_needed() {
 }
 
 #[test]
-fn one_of_two_rival_commits_wins_and_changes_only_its_pointer() {
+fn one_of_two_competing_commits_wins_and_changes_only_its_pointer() {
     let (mut cluster, id) = tiered();
     let before = cluster.image.clone();
     let rivals = [10, 20].map(|end| prepare(&cluster, id, end));

@@ -1,4 +1,4 @@
-//! The membership change that a voter with an empty log requests by itself.
+//! Tests the membership change by which a voter with an empty log regains its vote.
 
 use super::*;
 

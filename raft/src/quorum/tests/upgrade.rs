@@ -1,4 +1,4 @@
-//! The upgrade gate, with voters that are not brokers.
+//! Tests when an upgrade may be finalized in a cluster whose voters are not brokers.
 
 use super::*;
 use crate::controller::{FeatureDirection, FeatureUpdate, UpdateFeaturesRequest};

@@ -1,4 +1,5 @@
-//! The cases that the simulation in `consumer/simulation/control.rs` does not reach.
+//! Tests the pausing, resuming and moving of groups in the cases that the simulation in
+//! `consumer/simulation/control.rs` does not reach.
 
 use super::*;
 use crate::group::bench::{self, Bench};

@@ -1,4 +1,4 @@
-//! Copied offsets of the topic `orders`, which the mirror adopts.
+//! Tests the group offsets that a mirror copies for the topic `orders`.
 
 use super::*;
 use crate::group::modern::fixture::Fixture;

@@ -1,4 +1,5 @@
-//! Captures from one shard and imports into another. Only partition 0 of `a` has a pointer.
+//! Tests how group offsets are captured from one shard for a restore point and imported into
+//! another. Only partition 0 of `a` has a pointer to uploaded records.
 
 use super::*;
 use crate::MemoryLog;

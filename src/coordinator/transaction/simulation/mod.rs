@@ -457,7 +457,7 @@ fn transactions_stay_atomic_through_failovers_and_delays() {
 }
 
 #[test]
-fn no_transaction_commits_unasked_after_records_are_lost() {
+fn no_transaction_commits_without_a_request_after_records_are_lost() {
     let commits = every_seed(seeds(20, 2), simulate_losses);
     assert!(commits.iter().sum::<usize>() >= 10 * commits.len(), "too few commits: {commits:?}");
 }

@@ -1,4 +1,4 @@
-//! Logs in the formats of other registries.
+//! Tests the replay of `_schemas` logs that other schema registries have written.
 
 use super::*;
 

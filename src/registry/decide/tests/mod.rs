@@ -1,4 +1,4 @@
-//! Decisions and replay, on a log in memory.
+//! The fixture for the schema registry's tests: it decides requests and replays an in-memory log.
 
 mod behaviour;
 mod deadline;

@@ -1,4 +1,4 @@
-//! The same two brokers, after a mirror has adopted their topic.
+//! Tests diverged replicas of a topic that a mirror has adopted.
 
 use super::*;
 use rookery_protocol::batch::TransactionMarker;

@@ -1,4 +1,4 @@
-//! Removed replicas and failed logs.
+//! Tests when a broker keeps, saves or deletes a removed replica or a failed log.
 
 use super::*;
 use crate::Role;

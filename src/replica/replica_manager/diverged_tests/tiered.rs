@@ -1,4 +1,4 @@
-//! The pair with a tiered topic. The tests upload in place of the leader.
+//! Tests diverged replicas of a tiered topic. The tests do the leader's uploads themselves.
 
 use super::*;
 use crate::partition::Role;

@@ -93,7 +93,7 @@ impl World {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
         self.settings.push(("log.retention.check.interval.ms", "100"));
-        // These act on the topic of the plain producers.
+        // These faults would act on the topic of the plain producers.
         self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean | Fault::MinInsync));
         self.fault_kinds.extend([Fault::Crash, Fault::Pause]);
         if is_unclean {

@@ -57,7 +57,7 @@ impl World {
         let Some(machine) = self.machines.iter_mut().find(|m| m.id == to) else { return Ok(()) };
         let running = machine.running_since;
         let Some(process) = machine.running() else { return Ok(()) };
-        process.reach(self.now);
+        process.wake_at(self.now);
         let Some(partition) = process.replicas().and_then(|replicas| replicas.partition(id)) else { return Ok(()) };
         let records = batch(producer.id, producer.sequence, producer.value);
         let options = AppendRequest {

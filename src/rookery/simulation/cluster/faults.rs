@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// A process dies; what was not synced is lost or kept, by chance.
+    /// A process dies. Its unsynced writes are lost or kept at random.
     Crash,
     /// A process is stopped for a while.
     Pause,
@@ -25,8 +25,8 @@ pub(super) enum Fault {
     /// A node either cannot receive or cannot send.
     OneWay,
     /// Two nodes cannot reach each other; the third reaches both.
-    Part,
-    /// Loss and delay everywhere.
+    CutLink,
+    /// Packet loss and delay on all links.
     DegradeLinks,
     /// The metadata quorum's messages are dropped; all others are delivered.
     NoQuorum,
@@ -68,7 +68,7 @@ impl Fault {
         Self::Pause,
         Self::Isolate,
         Self::OneWay,
-        Self::Part,
+        Self::CutLink,
         Self::DegradeLinks,
         Self::NoQuorum,
         Self::FailSync,
@@ -117,7 +117,7 @@ impl World {
                 let way = if self.chance(50) { (true, false) } else { (false, true) };
                 self.isolate(at, until, way);
             }
-            Fault::Part => self.part(at, until),
+            Fault::CutLink => self.cut_link(at, until),
             Fault::DegradeLinks => self.degrade_links(until),
             Fault::NoQuorum => self.stop_votes(until + duration_ms),
             Fault::FailSync if self.chance(25) => self.machines[at].forgets = true,
@@ -196,7 +196,7 @@ impl World {
         let machine = &mut self.machines[at];
         if let Some(process) = machine.running() {
             self.seen.add("pauses");
-            process.reach(self.now);
+            process.wake_at(self.now);
             (machine.stopped, machine.resumes) = (Some(self.now), Some(until));
         }
     }
@@ -204,7 +204,7 @@ impl World {
     /// Begins a controlled shutdown, which [`Self::depart`] completes.
     pub(super) fn leave(&mut self, at: usize) {
         if let Some(process) = self.machines[at].running() {
-            process.reach(self.now);
+            process.wake_at(self.now);
             process.leave();
         }
     }
@@ -236,7 +236,7 @@ impl World {
     }
 
     /// Two nodes cannot reach each other; the third reaches both.
-    fn part(&mut self, at: usize, until: u64) {
+    fn cut_link(&mut self, at: usize, until: u64) {
         self.seen.add("cuts");
         let (one, other) = (self.machines[at].id, self.machines[(at + 1) % self.machines.len()].id);
         self.network.way(one, other).cut = true;
@@ -353,13 +353,13 @@ impl World {
             .partition(|batch| stored(batch.at, batch).is_some_and(|here| !is_intact(batch, &here)));
         self.corrupt_batches = corrupt_batches;
         for batch in over {
-            self.seen.add("mended");
+            self.seen.add("corruption_repaired");
             self.machines[batch.at].drop_log_view(batch.id);
         }
         if self.now.is_multiple_of(300) {
             for at in self.corrupt_batches.iter().map(|batch| batch.at).collect::<Vec<_>>() {
                 if let Some(process) = self.machines[at].running() {
-                    process.reach(self.now);
+                    process.wake_at(self.now);
                     process.scrub();
                 }
             }
@@ -403,7 +403,7 @@ impl World {
         let (store, on_disk) = (machine.store.clone(), durable(&machine.store));
         let Some(process) = machine.running() else { return false };
         let epoch = process.identity().broker_epoch;
-        process.reach(self.now - 1);
+        process.wake_at(self.now - 1);
         process.within(|| store.fail_and_forget());
         machine.lose(on_disk);
         (machine.lost, machine.lost_under) = (true, Some(epoch));

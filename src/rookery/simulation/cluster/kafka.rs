@@ -23,7 +23,7 @@ impl World {
     ) -> Result<Option<R::Response>, Violation> {
         let Some(process) = self.machines[at].running() else { return Ok(None) };
         let Some(handlers) = process.handlers() else { return Ok(None) };
-        process.reach(self.now);
+        process.wake_at(self.now);
         let mut task = process.spawn(exchange(handlers, 0, encode(request, version)));
         let deadline = self.now + REQUEST_TIMEOUT_MS;
         while !task.is_finished() && self.now < deadline {
@@ -44,7 +44,7 @@ impl World {
     /// Reports the end of a client's connection to the running brokers.
     pub(super) fn close_connection(&mut self, id: u64) {
         for process in self.machines.iter_mut().filter_map(|machine| machine.running()) {
-            process.reach(self.now);
+            process.wake_at(self.now);
             if let Some(handlers) = process.handlers() {
                 process.within(|| handlers.connection_closed(&connection(id)));
             }

@@ -1,4 +1,4 @@
-//! One machine: a process, or none, and the disks that outlive it.
+//! One simulated machine: its process, if one runs, and the disks that outlive it.
 
 use super::tiering::committed::{is_other_topic, offloaded};
 use crate::simulation::process::{Process, SimulatedSpace};

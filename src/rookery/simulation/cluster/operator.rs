@@ -108,7 +108,7 @@ impl World {
                 let Some(process) = machine.process.as_mut() else { return };
                 if process.quorum().is_some_and(|quorum| quorum.no_vote().is_some()) {
                     // Send it through the node itself, which knows the candidates for controller.
-                    process.reach(self.now);
+                    process.wake_at(self.now);
                     machine.voting = Voting::Requested(process.change_voters(VoterChange::Add(me, None)));
                 }
             }
@@ -124,7 +124,7 @@ impl World {
         let (now, machine) = (self.now, &mut self.machines[at]);
         let node_id = machine.id;
         let Some(process) = machine.running() else { return };
-        process.reach(now);
+        process.wake_at(now);
         let removal = VoterChange::Remove(QuorumNodeId { node_id, directory_id: DirectoryId::NONE });
         machine.voting = Voting::Requested(process.change_voters(removal));
         self.seen.add("removals");
@@ -268,7 +268,7 @@ impl World {
         let active = self.machines.iter_mut().filter_map(Machine::running);
         let mut active = active.filter_map(|p| Some((p.quorum().filter(|q| q.is_active())?.clone(), p)));
         let (quorum, process) = active.next()?;
-        process.reach(now);
+        process.wake_at(now);
         Some(process.spawn(async move { drop(quorum.submit(request).await) }))
     }
 

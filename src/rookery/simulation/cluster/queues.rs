@@ -41,7 +41,7 @@ impl World {
     pub(super) fn run_queue(&mut self, variant: u64) -> Result<Seen, Violation> {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
-        // These act on the topic of the plain producers.
+        // These faults would act on the topic of the plain producers.
         self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean | Fault::MinInsync));
         let is_ordered = variant % 4 != 3;
         self.create_queue(PLACEMENTS[variant as usize % PLACEMENTS.len()])?;

@@ -17,29 +17,29 @@ pub(crate) fn without_quorum(seed: u64) -> Result<Seen, Violation> {
 }
 
 /// A leader is cut off from the other nodes for longer than its lease, and clients still reach it.
-pub(crate) fn deposed(seed: u64) -> Result<Seen, Violation> {
-    run_world(seed, false, World::run_deposed).0
+pub(crate) fn isolated_leader(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_isolated_leader).0
 }
 
 /// Processes and the network fail from the first millisecond on, while the cluster is formed.
-pub(crate) fn forming(seed: u64) -> Result<Seen, Violation> {
-    run_world(seed, false, World::run_forming).0
+pub(crate) fn faults_during_formation(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_faults_during_formation).0
 }
 
 /// Replicas are reassigned under random faults.
-pub(crate) fn moving(seed: u64) -> Result<Seen, Violation> {
-    run_world(seed, false, World::run_moving).0
+pub(crate) fn reassignments(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_reassignments).0
 }
 
 /// Voters are removed and added again under random faults.
-pub(crate) fn voting(seed: u64) -> Result<Seen, Violation> {
-    run_world(seed, false, World::run_voting).0
+pub(crate) fn voter_changes(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_voter_changes).0
 }
 
 /// Random faults, mostly with `durability=os`, under which a record can be committed while it is
 /// only in the page cache.
-pub(crate) fn caching(seed: u64) -> Result<Seen, Violation> {
-    run_world(seed, false, World::run_caching).0
+pub(crate) fn os_durability(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, World::run_os_durability).0
 }
 
 /// Transactional applications run under random faults.
@@ -101,7 +101,7 @@ impl World {
     /// Isolates a leader. At first the producers' batches would leave sequence gaps in its log;
     /// then the producers restart and the gaps disappear. Only its lease stops it from accepting
     /// writes, not a lack of replicas.
-    fn run_deposed(&mut self) -> Result<Seen, Violation> {
+    fn run_isolated_leader(&mut self) -> Result<Seen, Violation> {
         self.let_one_replica_do();
         self.until_healthy()?;
         self.pass(1_000)?;
@@ -114,9 +114,9 @@ impl World {
         self.heal_and_check()
     }
 
-    fn run_forming(&mut self) -> Result<Seen, Violation> {
-        use Fault::{Crash, DegradeLinks, Isolate, OneWay, Part, Pause, PowerCut};
-        self.fault_kinds = vec![Crash, Pause, Isolate, OneWay, Part, DegradeLinks, PowerCut];
+    fn run_faults_during_formation(&mut self) -> Result<Seen, Violation> {
+        use Fault::{Crash, CutLink, DegradeLinks, Isolate, OneWay, Pause, PowerCut};
+        self.fault_kinds = vec![Crash, Pause, Isolate, OneWay, CutLink, DegradeLinks, PowerCut];
         for _ in 0..4 {
             let calm = self.rng.random_range(0..300);
             self.pass(calm)?;
@@ -140,14 +140,14 @@ impl World {
 
     /// Uses every fault except corruption and unclean elections: the invariants need not hold if
     /// the only intact copy is reassigned away, or if losing records is allowed.
-    fn run_moving(&mut self) -> Result<Seen, Violation> {
+    fn run_reassignments(&mut self) -> Result<Seen, Violation> {
         self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean));
         let moves = self.fault_kinds.len().max(1);
         self.fault_kinds.extend(std::iter::repeat_n(Fault::Move, moves));
         self.run()
     }
 
-    fn run_voting(&mut self) -> Result<Seen, Violation> {
+    fn run_voter_changes(&mut self) -> Result<Seen, Violation> {
         let removals = self.fault_kinds.len().max(1);
         self.fault_kinds.extend(std::iter::repeat_n(Fault::Vote, removals));
         self.run()
@@ -155,7 +155,7 @@ impl World {
 
     /// Uses every fault except corruption and lost disks: once another machine has lost power,
     /// those could destroy the last copy.
-    fn run_caching(&mut self) -> Result<Seen, Violation> {
+    fn run_os_durability(&mut self) -> Result<Seen, Violation> {
         self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::LoseDisk));
         self.fault_kinds.extend([Fault::Durability, Fault::Crash, Fault::PowerCut]);
         self.request_durability();

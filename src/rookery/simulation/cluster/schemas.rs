@@ -70,10 +70,10 @@ impl<'a> Run<'a> {
     }
 
     fn faults(mut self) -> Result<Seen, Violation> {
-        use Fault::{Crash, DegradeLinks, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk};
+        use Fault::{Crash, CutLink, DegradeLinks, Isolate, Leave, NoQuorum, OneWay, Pause, PowerCut, SlowDisk};
         if std::env::var_os("ROOKERY_SIM_FAULTS").is_none() {
             self.world.fault_kinds =
-                vec![Crash, Isolate, Leave, NoQuorum, OneWay, Part, Pause, PowerCut, SlowDisk, DegradeLinks];
+                vec![Crash, Isolate, Leave, NoQuorum, OneWay, CutLink, Pause, PowerCut, SlowDisk, DegradeLinks];
         }
         // The clients race to create the topic.
         self.run_clients(1_000)?;
@@ -227,7 +227,7 @@ impl<'a> Run<'a> {
         F: Future<Output = T> + Send + 'static,
     {
         let process = self.world.machines[at].running()?;
-        process.reach(self.world.now);
+        process.wake_at(self.world.now);
         let registry = process.node.context.schemas.clone();
         Some(process.spawn(work(Client { at, registry, model: self.model.clone() })))
     }

@@ -1,3 +1,5 @@
+//! Runs each schedule of the cluster simulation with its default seeds.
+
 use super::machine::Machine;
 use super::*;
 use rookery_broker::topics::InternalTopic;
@@ -26,7 +28,7 @@ const SEEN: [&str; 25] = [
     "full_disks",
     "full_to_the_end",
     "corrupted",
-    "mended",
+    "corruption_repaired",
     "unclean_elections",
     "departures",
     "rolling",
@@ -124,7 +126,7 @@ fn partitions_keep_serving_without_a_metadata_quorum() {
 
 #[test]
 fn a_leader_that_is_cut_off_stops_serving() {
-    every_seed(seeds(4, 20), schedules::deposed);
+    every_seed(seeds(4, 20), schedules::isolated_leader);
 }
 
 /// Runs the default seeds. Each event in `expected` must occur in at least one of them.
@@ -149,22 +151,22 @@ pub(super) fn assert_seeds_cover(
 
 #[test]
 fn one_cluster_is_formed_under_faults() {
-    assert_covers(schedules::forming, &["faults_before_formed"]);
+    assert_covers(schedules::faults_during_formation, &["faults_before_formed"]);
 }
 
 #[test]
 fn replicas_move_under_faults_and_nothing_is_lost() {
-    assert_covers(schedules::moving, &["moves", "moved", "acks"]);
+    assert_covers(schedules::reassignments, &["moves", "moved", "acks"]);
 }
 
 #[test]
 fn voters_are_removed_and_taken_back_under_faults_and_nothing_is_lost() {
-    assert_covers(schedules::voting, &["removals", "acks"]);
+    assert_covers(schedules::voter_changes, &["removals", "acks"]);
 }
 
 #[test]
 fn os_durability_loses_records_only_if_all_nodes_lose_power() {
-    assert_covers(schedules::caching, &["durability_changes", "power_cuts", "acks"]);
+    assert_covers(schedules::os_durability, &["durability_changes", "power_cuts", "acks"]);
 }
 
 #[test]

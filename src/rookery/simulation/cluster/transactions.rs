@@ -33,7 +33,7 @@ impl World {
     pub(super) fn run_transactions(&mut self) -> Result<Seen, Violation> {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
-        // These act on the topic of the plain producers.
+        // These faults would act on the topic of the plain producers.
         self.fault_kinds.retain(|fault| !matches!(fault, Fault::Corrupt | Fault::Unclean | Fault::MinInsync));
         self.create_topics()?;
         if self.chance(50) {

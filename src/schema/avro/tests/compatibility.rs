@@ -1,4 +1,4 @@
-//! Rules, paths and bounds of the compatibility check.
+//! Tests Avro's compatibility check: its rules, the field paths that it reports, and its limits.
 
 use super::*;
 

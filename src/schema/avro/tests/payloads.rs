@@ -1,4 +1,4 @@
-//! Validation, decoding and encoding.
+//! Tests the validation, decoding and encoding of Avro payloads.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Parsing and printing.
+//! Tests the parsing of Avro schemas and the printing of their canonical text.
 
 use super::*;
 use crate::Strictness::{New, Stored};

@@ -1,4 +1,4 @@
-//! The compatibility rules.
+//! Tests the compatibility rules of JSON Schema.
 
 use serde_json::{Value, json};
 

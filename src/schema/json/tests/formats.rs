@@ -1,4 +1,4 @@
-//! The check of `format`.
+//! Tests JSON Schema's `format` keyword, which is checked only on request.
 
 use super::*;
 use crate::StringFormats::Checked;

@@ -1,4 +1,4 @@
-//! Parsing, references, payloads and limits.
+//! Tests the parsing of JSON schemas, their references and limits, and the validation of payloads.
 
 mod compatibility;
 mod formats;

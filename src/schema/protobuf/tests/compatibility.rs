@@ -1,4 +1,4 @@
-//! Each rule, and the checker against real payloads.
+//! Tests each Protobuf compatibility rule, and checks the results against real payloads.
 
 use super::*;
 use rand::seq::IndexedRandom;

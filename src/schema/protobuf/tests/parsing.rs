@@ -1,4 +1,4 @@
-//! Spellings, imports, message indexes and limits.
+//! Tests the parsing of Protobuf schemas: canonical text, imports, message indexes and limits.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! State writes, fencing, loading and unloading.
+//! Tests the share manager's state writes, fencing, and loading and unloading of share-partitions.
 
 use super::*;
 use crate::manager::task::IDLE_MAX;

@@ -1,4 +1,4 @@
-//! When a parked fetch wakes.
+//! Tests which events wake a share fetch that waits for records.
 
 use super::*;
 use futures_util::future::join_all;
@@ -125,8 +125,8 @@ async fn members_finish_every_record_once_despite_cancellations_and_reloads() {
     let confirmed = Mutex::new(BTreeSet::new());
     let work = async |member: &str| {
         loop {
-            let patience = if member.starts_with("impatient") { pause() } else { HOUR };
-            let Ok(Ok(offsets)) = timeout(patience, leader.poll(member)).await else {
+            let limit = if member.starts_with("impatient") { pause() } else { HOUR };
+            let Ok(Ok(offsets)) = timeout(limit, leader.poll(member)).await else {
                 sleep(pause()).await;
                 continue;
             };

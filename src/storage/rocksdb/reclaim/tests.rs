@@ -1,3 +1,5 @@
+//! Tests how reclaim passes free the disk space of deleted records.
+
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{Durability, LogStore, StoreHealth};
 use super::super::RocksDbStore;

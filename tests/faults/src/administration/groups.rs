@@ -2,7 +2,7 @@
 //! the groups of the long-lived consumers, which must go on whether or not that is refused.
 
 use super::session::succeeded;
-use super::{Consumer, Deck, Event, Mode, Operation, PARTITIONS, PREFIX, PURGED, Tools};
+use super::{Consumer, Deck, Event, Mode, Operation, PARTITIONS, PREFIX, PURGED, ThreadContext};
 use crate::history::Offset;
 use crate::reader;
 use anyhow::{Context, Result};
@@ -30,7 +30,7 @@ enum Action {
 }
 
 pub(super) struct Operator {
-    tools: Tools,
+    tools: ThreadContext,
     deck: Deck<Action>,
     /// The groups without members. A group whose state is unknown is replaced by a new one, since a
     /// late request could explain almost any of its offsets.
@@ -44,7 +44,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub fn new(tools: Tools, consumers: &[Consumer]) -> Self {
+    pub fn new(tools: ThreadContext, consumers: &[Consumer]) -> Self {
         Self {
             tools,
             deck: Deck::new(&[Action::Reset, Action::Reset, Action::Delete, Action::DeleteOffset, Action::DeleteLive]),

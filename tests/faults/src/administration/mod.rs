@@ -121,8 +121,7 @@ impl Control {
     }
 }
 
-/// Yields each operation once in random order and then reshuffles, so that even a short run has
-/// every operation.
+/// Yields each operation once in random order, then reshuffles, so that a short run has all.
 struct Deck<T: 'static> {
     all: &'static [T],
     left: Vec<T>,
@@ -165,8 +164,8 @@ pub fn start(setup: &Setup<'_>, control: &Arc<Control>) -> Result<Vec<Worker>> {
     std::fs::create_dir_all(notices(setup.run))?;
     let interval = Duration::from_secs_f64((100.0 / setup.rate).clamp(0.3, 0.6));
     let mut seeds = StdRng::seed_from_u64(setup.seed);
-    let mut tools = |name: &str| -> Result<Tools> {
-        Ok(Tools {
+    let mut tools = |name: &str| -> Result<ThreadContext> {
+        Ok(ThreadContext {
             journal: Journal::create(setup.run, name)?,
             session: session::Session::new(setup.nodes),
             random: StdRng::seed_from_u64(seeds.random()),
@@ -184,14 +183,14 @@ pub fn start(setup: &Setup<'_>, control: &Arc<Control>) -> Result<Vec<Worker>> {
 }
 
 /// The connections and other state that every thread has.
-struct Tools {
+struct ThreadContext {
     journal: Journal,
     session: session::Session,
     random: StdRng,
     control: Arc<Control>,
 }
 
-impl Tools {
+impl ThreadContext {
     fn record(&self, event: Event) -> Result<()> {
         self.journal.write(crate::history::Op::Administration(event)).map(drop)
     }

@@ -137,7 +137,7 @@ impl Session {
         let mut connection = Leader::connect(&[leader], &partition.topic, partition.p)?;
         ensure!(connection.id == leader, "the leader has changed");
         let offsets = connection.offsets()?;
-        let reader::Whole { epoch, rows, batches, .. } = connection.read(offsets.clone(), |_| ())?;
+        let reader::PartitionContents { epoch, rows, batches, .. } = connection.read(offsets.clone(), |_| ())?;
         let serves_deleted =
             is_final && offsets.start > 0 && connection.fetch(offsets.start - 1, Isolation::Uncommitted).is_ok();
         self.describe_at(leader, &partition)?;

@@ -1,6 +1,6 @@
 //! Writes batches of several records to one topic, and administers it.
 
-use super::{Batch, Confirmation, Deck, Deletion, EXPIRING, Event, Mode, Operation, PURGED, Partition, Tools};
+use super::{Batch, Confirmation, Deck, Deletion, EXPIRING, Event, Mode, Operation, PURGED, Partition, ThreadContext};
 use crate::history::{Clock, Offset};
 use anyhow::{Context, Result, ensure};
 use rand::RngExt;
@@ -64,7 +64,7 @@ struct Incarnation {
 }
 
 pub(super) struct Operator {
-    tools: Tools,
+    tools: ThreadContext,
     topic: &'static str,
     notice: PathBuf,
     deck: Deck<Action>,
@@ -77,7 +77,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub fn new(tools: Tools, topic: &'static str, notice: PathBuf) -> Self {
+    pub fn new(tools: ThreadContext, topic: &'static str, notice: PathBuf) -> Self {
         let deck = Deck::new(actions(topic));
         let current = Incarnation::default();
         Self { tools, topic, notice, deck, pending: None, current, deleted: BTreeSet::new(), codec: None }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut place: HashMap<Value, Vec<(i32, Offset)>> = HashMap::new();
     let mut found = Vec::new();
-    for (t, who, p, o, v) in facts.placed() {
+    for (t, who, p, o, v) in facts.observations() {
         // The phantom checker reports values that were never sent.
         if !facts.sent.contains_key(&v) {
             continue;

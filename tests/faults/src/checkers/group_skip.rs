@@ -18,7 +18,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
             *highest = (commit.o, commit.until);
         }
     }
-    let held = facts.held();
+    let held = facts.occupied_offsets();
     let mut found = Vec::new();
     for ((group, p), (to, t)) in committed {
         let none = HashSet::new();
@@ -41,7 +41,7 @@ mod tests {
     use crate::history::Outcome;
 
     #[test]
-    fn a_record_below_the_commit_was_delivered_to_nobody() {
+    fn a_record_below_the_commit_was_delivered_to_no_member() {
         let builder =
             HistoryBuilder::default().written(1, 0).written(2, 1).deliver("a", &[(1, 2)]).commit(2, Outcome::Ok, 1);
         assert_eq!(builder.found(check).len(), 1);
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_committed_yet_may_be_missing() {
+    fn records_above_the_committed_offset_may_be_missing() {
         let builder =
             HistoryBuilder::default().written(1, 0).written(2, 1).deliver("a", &[(0, 1)]).commit(1, Outcome::Ok, 1);
         assert!(builder.found(check).is_empty());

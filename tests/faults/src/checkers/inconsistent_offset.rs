@@ -9,7 +9,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut first: HashMap<(i32, Offset), (Value, String)> = HashMap::new();
     let mut reported = std::collections::HashSet::new();
     let mut found = Vec::new();
-    for (t, who, p, o, v) in facts.placed() {
+    for (t, who, p, o, v) in facts.observations() {
         match first.get(&(p, o)) {
             None => {
                 first.insert((p, o), (v, who));

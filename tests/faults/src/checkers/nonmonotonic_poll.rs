@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_told_that_its_place_is_gone() {
+    fn an_out_of_range_error_is_an_anomaly() {
         let reported = Op::Trouble { error: "_AUTO_OFFSET_RESET 0: out of range".to_owned() };
         assert_eq!(
             HistoryBuilder::default().written(1, 0).poll(&[(0, 1)]).by("consumer", reported).found(check).len(),

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut reported = HashSet::new();
     let mut found = Vec::new();
-    for (t, who, p, o, v) in facts.placed() {
+    for (t, who, p, o, v) in facts.observations() {
         let why = match facts.sent.get(&v) {
             None => "nobody sent it".to_owned(),
             Some(_) if facts.failed.contains(&v) => "its client never sent it".to_owned(),

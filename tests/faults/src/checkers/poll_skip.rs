@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 /// Checks each reader and partition separately. Every reader begins at offset 0.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
-    let held = facts.held();
+    let held = facts.occupied_offsets();
     let mut next: HashMap<(&str, i32), Offset> = HashMap::new();
     let mut found = Vec::new();
     for poll in &facts.polls {

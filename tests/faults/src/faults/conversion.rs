@@ -67,7 +67,7 @@ fn inject(world: &mut World, mut fillers: Vec<Filler>) -> Result<Box<dyn Active>
         world.stop.check()?;
     }
     let nodes = world.nodes.ids();
-    let switch = power::Switch::new(world, nodes.clone())?;
+    let switch = power::PreparedPowerLoss::new(world, nodes.clone())?;
     let mut stores = read_stores(world)?;
     ensure!(stores.iter().all(|store| !store.has_begun), "ROOKERY_OLD must be below metadata.version 7");
     retry_on_nodes(&nodes, &world.stop, |node| {
@@ -131,7 +131,7 @@ impl Store {
 }
 
 struct Interrupted {
-    off: power::Off,
+    off: power::PowerLoss,
     fillers: Vec<Filler>,
     converting: Vec<i32>,
 }

@@ -52,7 +52,7 @@ enum Reaction {
 
 struct Damaged {
     node: i32,
-    off: power::Off,
+    off: power::PowerLoss,
     edit: String,
     then: Reaction,
     log_line: Option<String>,
@@ -72,7 +72,7 @@ pub fn kinds() -> Vec<Kind> {
             if then == Reaction::NeedsReplacement {
                 flush_to_tables(world, node)?;
             }
-            let switch = power::Switch::new(world, vec![node])?;
+            let switch = power::PreparedPowerLoss::new(world, vec![node])?;
             if matches!(then, Reaction::Logs(_)) {
                 pause_with_marked_segment(world, node)?;
             }
@@ -123,7 +123,7 @@ pub fn kinds() -> Vec<Kind> {
         of(
             "flip-table",
             "power loss, and a bit flipped in each block of a table, a sealed segment and all sorted files; \
-             mended by an operator: directory moved away",
+             repaired by an operator: directory moved away",
             Reaction::NeedsReplacement,
             |data, random| {
                 let mut sealed = files(&data.join("log"), &["journal"])?;
@@ -341,7 +341,7 @@ impl Active for Damaged {
     }
 
     fn effect(&mut self, _: &mut World) -> Result<Option<String>> {
-        let Some(seen) = self.off.seen() else { return Ok(None) };
+        let Some(seen) = self.off.evidence() else { return Ok(None) };
         Ok(match (self.then, &self.log_line) {
             (Reaction::Starts, _) => Some(format!("{seen}; {}", self.edit)),
             (_, Some(log_line)) => Some(format!("{seen}; {}; {log_line}", self.edit)),

@@ -44,7 +44,7 @@ pub struct Pump {
     file: PathBuf,
 }
 
-struct Late {
+struct DelayedLink {
     pump: Pump,
     detail: String,
 }
@@ -66,7 +66,7 @@ pub fn kinds() -> Vec<Kind> {
             let order = if reorder { Order::Any } else { Order::Kept };
             let delay = Delay { least, most, order, one_way: false };
             let pump = Pump::begin(&world.lab, &world.programs, &world.scratch, node, delay)?;
-            Ok(Box::new(Late { pump, detail: format!("{least} to {most} ms at {role}") }) as Box<dyn Active>)
+            Ok(Box::new(DelayedLink { pump, detail: format!("{least} to {most} ms at {role}") }) as Box<dyn Active>)
         }),
     };
     vec![
@@ -159,7 +159,7 @@ impl Pump {
 
 /// The node's interface, and both ends of the veth pair between the pump and the bridge.
 fn names(node: i32) -> (String, String, String) {
-    let (inner, outer) = Port::Node(node).extension();
+    let (inner, outer) = Port::Node(node).pump_interfaces();
     (Port::Node(node).interface(), inner, outer)
 }
 
@@ -171,7 +171,7 @@ fn at_bridge(lab: &Lab, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-impl Active for Late {
+impl Active for DelayedLink {
     fn detail(&self) -> String {
         self.detail.clone()
     }

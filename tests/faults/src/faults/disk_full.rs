@@ -16,11 +16,11 @@ const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Free bytes between a node's watermarks: 512 and 1,024 MiB, but at most an eighth and a quarter
 /// of its disk.
-fn low(disk: &Disk) -> u64 {
+fn between_watermarks(disk: &Disk) -> u64 {
     (disk.bytes / 6).min(768 * MIB)
 }
 
-struct Full {
+struct FullDisks {
     nodes: Vec<i32>,
     files: Vec<PathBuf>,
     /// The free bytes to leave on a disk.
@@ -42,7 +42,7 @@ pub fn kinds() -> Vec<Kind> {
         }),
     };
     vec![
-        of("disk-low-leader", "the disk of a leader fills up below the soft watermark", low, |world| {
+        of("disk-low-leader", "the disk of a leader fills up below the soft watermark", between_watermarks, |world| {
             Ok(vec![world.target(Target::Leader)?])
         }),
         of(
@@ -77,7 +77,7 @@ pub fn fill(
         fill_until(disk, &file, left(disk))?;
         files.push(file);
     }
-    Ok(Box::new(Full { nodes, files, left, detail: roles.join(", ") }))
+    Ok(Box::new(FullDisks { nodes, files, left, detail: roles.join(", ") }))
 }
 
 /// Extends `file` until only `left` bytes of the disk are free.
@@ -98,7 +98,7 @@ fn fill_until(disk: &Disk, file: &Path, left: u64) -> Result<()> {
     Ok(())
 }
 
-impl Active for Full {
+impl Active for FullDisks {
     fn detail(&self) -> String {
         self.detail.clone()
     }
@@ -110,7 +110,7 @@ impl Active for Full {
         };
         for _ in 0..=REFILLS {
             if let Some(reasons) = self.nodes.iter().map(reported_reason).collect::<Result<Option<Vec<&str>>>>()? {
-                return Ok(Some(format!("not ready, said: {}", reasons.join(", "))));
+                return Ok(Some(format!("not ready: {}", reasons.join(", "))));
             }
             // A node that holds deleted records frees their space, which can end the shortage.
             for (id, file) in self.nodes.iter().zip(&self.files) {

@@ -5,7 +5,7 @@ use super::{Active, Kind, Need, Target, World};
 use anyhow::Result;
 use std::fs;
 
-struct Hung {
+struct HungDisk {
     node: i32,
     detail: String,
 }
@@ -23,7 +23,7 @@ pub fn kinds() -> Vec<Kind> {
             world.nodes.mark(node, name);
             world.disks.of(node)?.freeze()?;
             world.held.insert(node);
-            Ok(Box::new(Hung { node, detail }) as Box<dyn Active>)
+            Ok(Box::new(HungDisk { node, detail }) as Box<dyn Active>)
         }),
     };
     vec![
@@ -33,7 +33,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-impl Active for Hung {
+impl Active for HungDisk {
     fn detail(&self) -> String {
         self.detail.clone()
     }

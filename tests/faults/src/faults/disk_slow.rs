@@ -65,8 +65,7 @@ pub fn sweep() -> Result<()> {
 }
 
 /// Ends the slow-disk marks of nodes that have relapsed, by turning detection off and on. A first
-/// mark has to end by itself, but each relapse doubles its 30 s, which soon exceeds the run's
-/// timeouts.
+/// mark has to end by itself, but each relapse doubles its 30 s, soon beyond a run's timeouts.
 pub fn end_repeated_marks(world: &mut World) -> Result<()> {
     let is_marked = |node| counter(node, "rookery_broker_slow_disk").map(|marked| marked > 0);
     for node in world.nodes.ids().into_iter().filter(|node| is_marked(*node).unwrap_or(false)) {
@@ -122,7 +121,7 @@ impl Drop for Group {
     }
 }
 
-struct Slow {
+struct SlowDisk {
     node: i32,
     group: Group,
     mount: PathBuf,
@@ -148,7 +147,7 @@ pub fn kinds() -> Vec<Kind> {
             let pid = world.nodes.pid(node)?.as_raw_nonzero();
             fs::write(group.processes(), pid.to_string())?;
             world.held.insert(node);
-            Ok(Box::new(Slow { node, group, mount: disk.mount, limit, detail }) as Box<dyn Active>)
+            Ok(Box::new(SlowDisk { node, group, mount: disk.mount, limit, detail }) as Box<dyn Active>)
         }),
     };
     vec![
@@ -178,7 +177,7 @@ fn try_writes(group: &Group, mount: &Path) -> Result<u128> {
     Ok(took)
 }
 
-impl Active for Slow {
+impl Active for SlowDisk {
     fn detail(&self) -> String {
         self.detail.clone()
     }

@@ -1,5 +1,4 @@
-//! Kills nodes with SIGKILL and restarts them with the same data. Seen by: the process ended by
-//! signal 9.
+//! SIGKILL, and a restart with the same data. Seen by: the process ended by signal 9.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;
@@ -71,7 +70,7 @@ impl Active for Killed {
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
         let killed = self.signals.iter().all(|s| *s == Some(Signal::KILL.as_raw()));
         let gone = self.nodes.iter().all(|id| !world.nodes.runs(*id) && !crate::nodes::live(*id));
-        Ok((killed && gone).then(|| format!("{} ended by signal 9, nobody answers there", self.nodes.len())))
+        Ok((killed && gone).then(|| format!("{} ended by signal 9, no response", self.nodes.len())))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {

@@ -2,4 +2,4 @@
 
 /// The name of each fault, and what it lacks.
 pub const LATER: &[(&str, &str)] =
-    &[("disk-cache", "a disk that loses what it said was synced: a loop device keeps all it was sent")];
+    &[("disk-cache", "a disk that loses synced writes: a loop device keeps every write")];

@@ -67,7 +67,7 @@ pub fn kinds() -> Vec<Kind> {
             Ok(Box::new(Interrupted { node, fault: kill::kill(world, vec![node])?, evidence }))
         }),
         of("dir-move-power", "power loss of a leader during such moves", |world, node| {
-            let switch = power::Switch::new(world, vec![node])?;
+            let switch = power::PreparedPowerLoss::new(world, vec![node])?;
             let evidence = await_move(world, node)?;
             Ok(Box::new(Interrupted { node, fault: Box::new(switch.off(world)?), evidence }))
         }),

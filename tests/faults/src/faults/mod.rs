@@ -146,8 +146,7 @@ pub fn needs(chosen: &[&Kind], is_combined: bool) -> Vec<Need> {
 }
 
 impl World {
-    /// Sets up what these faults need, where this machine supports it. Call it before the nodes
-    /// start.
+    /// Sets up what these faults need, where this machine can. Call it before the nodes start.
     pub fn prepare(&mut self, needs: &[Need]) -> Result<()> {
         let needs_any = |required: &[Need]| required.iter().any(|need| needs.contains(need));
         if needs.contains(&Need::Clocks) {

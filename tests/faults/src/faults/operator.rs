@@ -68,12 +68,12 @@ pub fn retry_on_nodes<T>(nodes: &[i32], stop: &Stop, once: impl Fn(i32) -> Resul
         match once(*via) {
             Ok(done) => return Ok(done),
             Err(error) if Instant::now() > end => {
-                return Err(error.context(format!("in vain for {} s, at last at node {via}", RETRY_TIMEOUT.as_secs())));
+                return Err(error.context(format!("failed for {} s, last at node {via}", RETRY_TIMEOUT.as_secs())));
             }
             Err(_) => stop.sleep(PAUSE)?,
         }
     }
-    Err(anyhow!("there is no node to ask"))
+    Err(anyhow!("there are no nodes"))
 }
 
 /// Records in the history whether `check` succeeds in time.

@@ -63,7 +63,7 @@ impl Active for Paused {
                 return Ok(None);
             }
         }
-        Ok(Some(format!("{} in state T, nobody answers there", self.nodes.len())))
+        Ok(Some(format!("{} in state T, no response", self.nodes.len())))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {

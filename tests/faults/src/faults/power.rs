@@ -16,7 +16,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 
 /// Nodes that have lost power: their disks are mounted again, their processes are gone.
-pub struct Off {
+pub struct PowerLoss {
     pub nodes: Vec<i32>,
     detail: String,
     signals: Vec<Option<i32>>,
@@ -52,21 +52,20 @@ pub fn kinds() -> Vec<Kind> {
 }
 
 /// Cuts the power and mounts the disks again. The nodes are held until they are started.
-pub fn off(world: &mut World, nodes: Vec<i32>) -> Result<Off> {
-    Switch::new(world, nodes)?.off(world)
+pub fn off(world: &mut World, nodes: Vec<i32>) -> Result<PowerLoss> {
+    PreparedPowerLoss::new(world, nodes)?.off(world)
 }
 
-/// A power loss that is prepared, so that it can be triggered without delay. Dropping it cancels
-/// it.
-pub struct Switch {
+/// A prepared power loss, which can be triggered without delay. Dropping it cancels it.
+pub struct PreparedPowerLoss {
     nodes: Vec<i32>,
     roles: Vec<String>,
     script: Child,
 }
 
-impl Switch {
+impl PreparedPowerLoss {
     /// Prepares the power loss of these nodes, which keep running.
-    pub fn new(world: &mut World, nodes: Vec<i32>) -> Result<Switch> {
+    pub fn new(world: &mut World, nodes: Vec<i32>) -> Result<PreparedPowerLoss> {
         let roles = nodes.iter().map(|id| world.role(*id)).collect();
         let mut command = Command::new("python3");
         command.arg(world.programs.join("power.py"));
@@ -75,12 +74,12 @@ impl Switch {
             command.args(world.disks_of(*id)?.iter().map(|disk| format!("{pid}:{}", disk.mount.display())));
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Ok(Switch { nodes, roles, script: command.spawn().context("needs python3")? })
+        Ok(PreparedPowerLoss { nodes, roles, script: command.spawn().context("needs python3")? })
     }
 
     /// Triggers the power loss, as [`off`] does.
-    pub fn off(self, world: &mut World) -> Result<Off> {
-        let Switch { nodes, roles, mut script } = self;
+    pub fn off(self, world: &mut World) -> Result<PowerLoss> {
+        let PreparedPowerLoss { nodes, roles, mut script } = self;
         for id in &nodes {
             world.nodes.mark(*id, "power loss");
             world.held.insert(*id);
@@ -104,26 +103,26 @@ impl Switch {
                 }
             }
         }
-        Ok(Off { nodes, detail: roles.join(", "), signals, lost_unsynced })
+        Ok(PowerLoss { nodes, detail: roles.join(", "), signals, lost_unsynced })
     }
 }
 
-impl Off {
+impl PowerLoss {
     /// Evidence of the power loss: the nodes were killed, and unsynced data is gone.
-    pub fn seen(&self) -> Option<String> {
+    pub fn evidence(&self) -> Option<String> {
         let killed = self.signals.iter().all(|s| *s == Some(Signal::KILL.as_raw()));
         (killed && self.lost_unsynced).then(|| format!("{} off, what was not synced is gone", self.nodes.len()))
     }
 }
 
-impl Active for Off {
+impl Active for PowerLoss {
     fn detail(&self) -> String {
         self.detail.clone()
     }
 
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
         let gone = self.nodes.iter().all(|id| !world.nodes.runs(*id) && !crate::nodes::live(*id));
-        Ok(self.seen().filter(|_| gone))
+        Ok(self.evidence().filter(|_| gone))
     }
 
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {

@@ -60,7 +60,7 @@ fn inject(world: &mut World, nodes: &[i32], fillers: Vec<Filler>) -> Result<Box<
         victims.push(Victim { filler, segments, checks: 0 });
     }
     for _ in 0..ATTEMPTS {
-        let switch = power::Switch::new(world, nodes.to_vec())?;
+        let switch = power::PreparedPowerLoss::new(world, nodes.to_vec())?;
         fill_until_recycled(world, &mut victims)?;
         let off = switch.off(world)?;
         let evidence = victims.iter_mut().map(|victim| {
@@ -156,7 +156,7 @@ fn name(path: &Path) -> String {
 }
 
 struct Recycled {
-    off: power::Off,
+    off: power::PowerLoss,
     fillers: Vec<Filler>,
     evidence: String,
 }

@@ -19,7 +19,7 @@ pub fn kinds() -> Vec<Kind> {
     vec![Kind {
         name: "rolling-restart",
         group: "rolling",
-        about: "SIGTERM to each node in turn, started again, the next one when all is well",
+        about: "SIGTERM to each node in turn, restarted, the next one once the cluster is healthy",
         need: Need::Nothing,
         inject: Box::new(|world, _| {
             let (mut left, mut clean) = (Vec::new(), true);
@@ -46,7 +46,7 @@ pub fn kinds() -> Vec<Kind> {
 /// Waits for a healthy cluster. A timeout is no error, because an operator would also continue.
 fn wait_until_healthy(world: &mut World) -> Result<()> {
     let end = Instant::now() + WAIT_TIMEOUT;
-    while Instant::now() < end && !world.nodes.trouble().is_empty() {
+    while Instant::now() < end && !world.nodes.problems().is_empty() {
         world.stop.sleep(Duration::from_millis(50))?;
     }
     Ok(())

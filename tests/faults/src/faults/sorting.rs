@@ -95,7 +95,7 @@ pub fn while_filling<T>(fillers: &mut [Filler], work: impl FnOnce() -> T) -> T {
 }
 
 fn cut_power(world: &mut World, nodes: &[i32]) -> Result<Option<(Box<dyn Active>, Sort)>> {
-    let switch = power::Switch::new(world, nodes.to_vec())?;
+    let switch = power::PreparedPowerLoss::new(world, nodes.to_vec())?;
     let Some(mut sort) = await_sort(world, nodes)? else { return Ok(None) };
     let off = switch.off(world)?;
     sort.evidence += &format!(", {} after the power loss", fs::metadata(&sort.file).map_or(0, |file| file.len()));

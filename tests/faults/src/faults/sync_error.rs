@@ -6,7 +6,7 @@ use super::{Active, Kind, Need, Target, World, shim};
 use anyhow::Result;
 use std::path::PathBuf;
 
-struct Failing {
+struct FailingSyncs {
     file: PathBuf,
     before: u64,
     detail: String,
@@ -25,7 +25,7 @@ pub fn kinds() -> Vec<Kind> {
             let before = shim::count(&file)?;
             world.nodes.mark(node, name);
             shim::command(&file, 1)?;
-            Ok(Box::new(Failing { file, before, detail }) as Box<dyn Active>)
+            Ok(Box::new(FailingSyncs { file, before, detail }) as Box<dyn Active>)
         }),
     };
     vec![
@@ -34,7 +34,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-impl Active for Failing {
+impl Active for FailingSyncs {
     fn detail(&self) -> String {
         self.detail.clone()
     }

@@ -21,8 +21,7 @@ pub fn kinds() -> Vec<Kind> {
             let (node, binary) = (world.target(target)?, world.nodes.binary.clone());
             world.nodes.mark(node, "its vote goes and comes");
             alternate(world, node, move |direction, via| {
-                // Removing a node that is not a voter fails, and an earlier attempt may have
-                // succeeded.
+                // Removing a non-voter fails, and an earlier attempt may have succeeded.
                 if direction == ChangeDirection::Back || voters(via)?.contains(&node) {
                     change_voters(
                         &binary,

@@ -72,7 +72,7 @@ impl Producer {
             return Ok(Outcome::Refused);
         }
         self.session = None;
-        self.trouble(what, error).map(|()| Outcome::Unknown)
+        self.record_error(what, error).map(|()| Outcome::Unknown)
     }
 
     /// Returns the leader and the batch of the next values.
@@ -118,14 +118,14 @@ impl Producer {
         let commit = self.ended % 3 != 1;
         self.journal.write(Op::Mirror(Event::Decide { transaction, commit }))?;
         if let Err(error) = session.end(commit) {
-            return self.trouble("transaction", &error);
+            return self.record_error("transaction", &error);
         }
         self.session = Some(session);
         self.ended += 1;
         self.journal.write(Op::Mirror(Event::Ended { transaction })).map(drop)
     }
 
-    fn trouble(&self, what: &str, error: &anyhow::Error) -> Result<()> {
+    fn record_error(&self, what: &str, error: &anyhow::Error) -> Result<()> {
         self.journal.write(Op::Trouble { error: format!("{what}: {error:#}") }).map(drop)
     }
 }

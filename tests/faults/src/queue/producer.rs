@@ -39,15 +39,15 @@ impl Producer {
     /// Sends one batch, once.
     pub fn step(&mut self) -> Result<()> {
         let first = self.take_values(1).start;
-        self.send(first, None).or_else(|error| self.trouble("produce", &error))
+        self.send(first, None).or_else(|error| self.record_error("produce", &error))
     }
 
     /// Runs one transaction. Every third is aborted.
     pub fn transactional_step(&mut self) -> Result<()> {
-        self.transact().or_else(|error| self.trouble("transaction", &error))
+        self.transact().or_else(|error| self.record_error("transaction", &error))
     }
 
-    fn trouble(&self, what: &str, error: &anyhow::Error) -> Result<()> {
+    fn record_error(&self, what: &str, error: &anyhow::Error) -> Result<()> {
         self.journal.write(Op::Trouble { error: format!("{what}: {error:#}") }).map(drop)
     }
 

@@ -21,7 +21,7 @@ use crate::nodes::{Nodes, Role as NodeRole, counter, rack};
 use crate::queue::LOCK_SETTING;
 use crate::schedule::{Schedule, Turn};
 use crate::worker::Worker;
-use crate::workload::{Client, Goal, Library, Plan, RECORD_BYTES, Role, Runtimes, slowdown};
+use crate::workload::{Client, ClientPaths, Goal, Library, Plan, RECORD_BYTES, Role, slowdown};
 use crate::{reader, report, security};
 use anyhow::{Context, Result, bail};
 use rand::SeedableRng;
@@ -90,12 +90,12 @@ pub struct RunArguments {
     #[arg(long, env = "ROOKERY_OLD")]
     rookery_old: Option<PathBuf>,
     #[command(flatten)]
-    place: Place,
+    place: CommonArguments,
 }
 
 /// The options that all runs and measurements share: paths and node settings.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Place {
+pub struct CommonArguments {
     /// The rookery binary
     #[arg(long, env = "ROOKERY", default_value = "target/release/rookery")]
     pub rookery: PathBuf,
@@ -113,10 +113,10 @@ pub struct Place {
     pub keep: bool,
     /// The paths of the client libraries
     #[command(flatten)]
-    pub runtimes: Runtimes,
+    pub runtimes: ClientPaths,
 }
 
-impl Place {
+impl CommonArguments {
     /// A new directory for a run of this name, with the credentials of a secured run.
     pub fn directory_for(&self, name: &str) -> Result<PathBuf> {
         let dir = match &self.dir {
@@ -251,7 +251,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     }
     let images = [run.world.disks.images(), run.world.second_disks.images()].concat();
     drop(run);
-    let code = report::again(&dir)?;
+    let code = report::check_stored(&dir)?;
     // The data of a run that passed is not needed for debugging.
     if code == ExitCode::SUCCESS && !arguments.place.keep {
         // Directories on loop devices disappeared when those were unmounted.
@@ -455,7 +455,7 @@ impl Run {
         if well {
             let normal = record_phase(&self.journal, FaultPhase::Normal, String::new())?;
             report::print_line(&format!(
-                "      broken for {:.1} s, well again after {:.1} s",
+                "      broken for {:.1} s, healthy after {:.1} s",
                 seconds(healed - began),
                 seconds(normal - healed)
             ));
@@ -504,7 +504,7 @@ impl Run {
     fn await_healthy(&mut self) -> Result<bool> {
         let mut trouble = Vec::new();
         self.wait_for("all nodes are ready and all ISRs full", WAIT_TIMEOUT, |run| {
-            trouble = run.world.nodes.trouble();
+            trouble = run.world.nodes.problems();
             if !trouble.is_empty() {
                 crate::faults::end_repeated_marks(&mut run.world)?;
             }
@@ -528,7 +528,7 @@ impl Run {
             if reached || Instant::now() > end {
                 let detail = found.join("; ");
                 if !reached {
-                    report::print_line(&format!("      in vain for {} s: {what}: {detail}", timeout.as_secs()));
+                    report::print_line(&format!("      timed out after {} s: {what}: {detail}", timeout.as_secs()));
                 }
                 self.journal.write(Op::Awaited { what: what.to_owned(), since, reached, detail })?;
                 return Ok(reached);
@@ -663,7 +663,7 @@ impl Run {
                 found = Some(reader::whole(&nodes, &topic, p)?);
                 Ok(Vec::new())
             })?;
-            if let Some(reader::Whole { leader, epoch, rows, batches }) = found {
+            if let Some(reader::PartitionContents { leader, epoch, rows, batches }) = found {
                 ends.push(rows.last().map_or(0, |(o, _)| o + 1));
                 self.journal.write(Op::Read { pass, p, leader, epoch, rows, batches })?;
             }

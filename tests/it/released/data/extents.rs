@@ -13,12 +13,12 @@ pub const METADATA_VERSION: i16 = 7;
 
 const TOPIC: &str = "extents";
 const PARTITIONS: i32 = 4;
-/// Of each partition, with one record each.
+/// The number of batches in each partition. Each has one record.
 const BATCHES: i64 = 36;
 const VALUE_BYTES: usize = 30_000;
 /// Over 4 MiB, so that a node sorts them once it is idle.
 const TOTAL_BYTES: f64 = PARTITIONS as f64 * BATCHES as f64 * VALUE_BYTES as f64;
-/// Of partition 0 in a fixture: inside its first extent.
+/// The log start of partition 0 in a fixture, which is inside its first extent.
 const LOG_START: i64 = 5;
 
 const SORTED: &str = "rookery_storage_sorted_bytes_total";

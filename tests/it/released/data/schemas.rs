@@ -10,7 +10,7 @@ use std::path::Path;
 /// Its only record is encoded with a schema that has a reference.
 pub const TOPIC: &str = "orders";
 const RECORD: &str = "{\"price\":{\"cents\":995}}\n";
-/// That of a permanently deleted schema.
+/// The highest schema id, which belongs to a permanently deleted schema.
 const HIGHEST_ID: i64 = 6;
 
 fn register(cluster: &Cluster, subject: &str, request: &Value) -> i64 {

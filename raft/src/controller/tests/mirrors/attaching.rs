@@ -1,4 +1,4 @@
-//! Switched and returned topics follow their source again.
+//! Tests the attach command, which makes a topic that has switched mirror its source again.
 
 use super::*;
 use crate::record::mirror::limits::EPOCH_RANGES_MAX;

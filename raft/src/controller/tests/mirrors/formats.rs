@@ -1,4 +1,4 @@
-//! The stored bytes of mirrors, and their size.
+//! Checks that mirror records keep their stored bytes, and that the largest ones fit into an entry.
 
 use super::*;
 use crate::limits::{COMMAND_BYTES_MAX, DECISION_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! Leader epochs stay apart from the source's.
+//! Tests how the controller keeps a mirrored partition's leader epochs apart from its source's.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Copied and imported users.
+//! Tests the SCRAM users that a mirror copies from its source, or that an operator imports.
 
 use super::*;
 use crate::controller::security_control::{
@@ -6,7 +6,7 @@ use crate::controller::security_control::{
 };
 use crate::record::{ScramMechanism, UserScramCredential};
 
-/// With both mechanisms, and salts of the form that Kafka's tools produce.
+/// A user with both SCRAM mechanisms, and salts of the form that Kafka's tools produce.
 fn user(name: &str, password: u8) -> ScramUser {
     let credential = |mechanism, salt, bytes| UserScramCredential {
         user: name.into(),

@@ -1,4 +1,4 @@
-//! The stored bytes of tiered storage.
+//! Checks that the tiering records and their snapshot items keep their stored bytes.
 
 use super::*;
 use crate::controller::tests::pinned::{assert_frame, assert_snapshot_item};

@@ -1,4 +1,4 @@
-//! Offsets, the administrative APIs, and the stored records.
+//! Tests the offsets, the administrative APIs and the stored records of consumer groups (KIP-848).
 
 use super::*;
 use crate::group::control::{ControlAction, ControlOperation, ControlRequest};

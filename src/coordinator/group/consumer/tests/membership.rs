@@ -1,4 +1,4 @@
-//! Reconciliation, timeouts, static members, patterns and pacing.
+//! Tests consumer group membership: reconciliation, timeouts, static members, patterns and pacing.
 
 use super::*;
 use crate::effects::Effect;

@@ -1,4 +1,4 @@
-//! Conversions, and classic members in a consumer group.
+//! Tests conversions between classic and consumer groups, and classic members in a consumer group.
 
 use super::*;
 use crate::group::consumer::migration::parse_assignment;

@@ -1,4 +1,4 @@
-//! Consumer groups on one shard, request by request.
+//! Tests consumer groups (KIP-848) on one shard. This file has the client that the tests share.
 
 mod administration;
 mod assignors;

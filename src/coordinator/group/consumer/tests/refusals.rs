@@ -1,4 +1,4 @@
-//! Invalid requests and limits.
+//! Tests how a consumer group refuses invalid requests, and requests beyond its limits.
 
 use super::*;
 use rookery_base::state_budget::{StateBudget, StateKind};

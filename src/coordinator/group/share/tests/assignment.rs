@@ -1,4 +1,4 @@
-//! The `simple` assignor.
+//! Tests that the `simple` assignor of share groups is balanced and stable.
 
 use super::*;
 use crate::group::share::assignor::{Subscriber, assign};

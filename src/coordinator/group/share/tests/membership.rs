@@ -1,4 +1,4 @@
-//! Heartbeats, their refusals, and the other group APIs.
+//! Tests share group heartbeats, their errors, and the other group APIs on a share group.
 
 use super::*;
 use crate::group::modern::heartbeat_access;

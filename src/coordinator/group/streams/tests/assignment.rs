@@ -1,4 +1,4 @@
-//! The guarantees of the assignor.
+//! Tests that the assignor of streams groups is complete, balanced and stable.
 
 use super::super::assignor::{MemberSpec, SubtopologySpec, assign};
 use super::*;

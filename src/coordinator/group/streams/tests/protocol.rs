@@ -1,4 +1,4 @@
-//! Membership, timers, configs, offsets and the other group APIs.
+//! Tests the membership, timers, configs and offsets of streams groups, and the other group APIs.
 
 use super::*;
 use crate::CoordinatorError;

@@ -1,4 +1,4 @@
-//! Partition counts, co-partitioning and internal topics.
+//! Tests how a streams topology's partition counts and internal topics are derived.
 
 use super::super::layout::Layout;
 use super::super::topology::{Topology, to_record};

@@ -26,7 +26,7 @@ impl World {
     pub(super) fn append_at(&mut self, machine: usize, id: TopicIdPartition) -> Option<DelayedProduce> {
         let partition = self.machines[machine].replica(id)?;
         let process = self.machines[machine].running()?;
-        process.reach(self.now);
+        process.wake_at(self.now);
         let how = AppendRequest { acks: RequiredAcks::All, ..acks_of_leader(LeaderEpoch::NONE) };
         let outcome = process.within(|| partition.append_as_leader(batch(&[1]), how)).ok()?;
         let AckWait::Committed(waiting) = outcome.wait else { unreachable!("acks=all waits for the high watermark") };

@@ -164,7 +164,7 @@ impl<'a> ClusterPair<'a> {
                 && let Some(process) = machine.expect("a broker has the address").running()
                 && let Some(handlers) = process.handlers()
             {
-                process.reach(now);
+                process.wake_at(now);
                 self.next_connection += 1;
                 self.connections.push(process.spawn(serve_stream(handlers, self.next_connection, stream)));
             }
@@ -260,7 +260,7 @@ impl<'a> ClusterPair<'a> {
         let world = &mut *self.worlds[side];
         let at = world.rng.random_range(0..world.machines.len());
         let process = world.machines[at].running().filter(|process| process.handlers().is_some())?;
-        process.reach(world.now);
+        process.wake_at(world.now);
         Some(process.spawn(request(process.node.context.mirrors.clone())))
     }
 

@@ -129,7 +129,7 @@ impl World {
     fn start_exchange(&mut self, at: usize, frame: Bytes) -> Option<Exchange> {
         let process = self.machines[at].running()?;
         // Not `self.now`: the process would run after this millisecond's metadata was checked.
-        process.reach(self.now - 1);
+        process.wake_at(self.now - 1);
         Some(process.spawn(exchange(process.handlers()?, CONNECTION, frame)))
     }
 
@@ -154,7 +154,7 @@ impl World {
         for _ in 0..50 {
             let at = self.rng.random_range(0..self.machines.len());
             if let Some(process) = self.machines[at].running() {
-                process.reach(self.now);
+                process.wake_at(self.now);
                 let task = process.spawn(operation(process.node.context.tiering.clone().expect("it has a bucket")));
                 self.until(PROGRESS_WITHIN, "a response of tiered storage", |_| task.is_finished())?;
                 match output(task) {

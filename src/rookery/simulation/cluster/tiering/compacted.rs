@@ -26,7 +26,7 @@ impl World {
     fn run_compacted(&mut self) -> Result<Seen, Violation> {
         self.producers.clear();
         self.settings.push(("log.cleaner.backoff.ms", "200"));
-        // These act on the topic of the plain producers.
+        // These faults would act on the topic of the plain producers.
         self.fault_kinds.retain(|fault| !matches!(fault, Fault::Unclean | Fault::MinInsync));
         self.until_healthy()?;
         let configs =

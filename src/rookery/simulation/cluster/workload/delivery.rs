@@ -89,7 +89,7 @@ impl World {
         if self.now < flight.arrives || machine.stopped.is_some() {
             return true;
         }
-        process.reach(self.now);
+        process.wake_at(self.now);
         let has_moved = flight
             .route
             .is_some_and(|(id, epoch)| process.image().partition(id).is_none_or(|p| p.leader_epoch != epoch));

@@ -1,3 +1,5 @@
+//! Tests the commits that a writer makes on its own thread instead of the commit thread.
+
 use super::*;
 use crate::log_store::{StoreOp, StoreWrite, WriteCompletion};
 use crate::rocksdb::tests::open;

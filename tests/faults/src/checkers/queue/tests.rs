@@ -1,5 +1,4 @@
-//! Tests the queue checkers on small histories. Times are in milliseconds, and the value `n` is at
-//! offset `n`.
+//! Tests the queue checkers. Times are in milliseconds, and the value `n` is at offset `n`.
 
 use crate::checkers::testing::HistoryBuilder;
 use crate::exactly_once::Workload;

@@ -1,5 +1,4 @@
-//! A topic of one partition that belongs to one fault. Tracks where its acknowledged records end
-//! up.
+//! Tracks where the acknowledged records of a fault's own single-partition topic end up.
 
 use crate::cluster::Cluster;
 use crate::faults::{World, damage, retry_on_nodes};
