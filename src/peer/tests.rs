@@ -376,7 +376,7 @@ async fn requests_that_wait_for_the_lanes_memory_all_complete() {
 #[derive(Default)]
 struct Reader {
     parks: Service,
-    /// Each response in memory holds a clone.
+    /// Counts the responses in memory, each of which holds a clone.
     responses: Arc<()>,
     created: Gate,
 }

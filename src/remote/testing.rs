@@ -40,7 +40,7 @@ impl Faults {
 }
 
 impl FaultyBucket {
-    /// Empty, and without faults.
+    /// An empty bucket without faults.
     pub fn new(seed: u64) -> Self {
         let faults = Faults {
             random: StdRng::seed_from_u64(seed),

@@ -51,7 +51,7 @@ struct Operation<'d> {
     port: u16,
     cluster_id: &'d str,
     method: String,
-    /// With the names of its parameters in braces.
+    /// The path, with the names of its parameters in braces.
     path: &'d str,
     described: &'d Value,
 }

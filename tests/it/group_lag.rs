@@ -21,7 +21,7 @@ pub fn hours(count: u8) -> Range<f64> {
     f64::from(count) * 3600.0..f64::from(count) * 3600.0 + RECENT.end
 }
 
-/// One batch with a record for each character, for a cluster of one node.
+/// Produces one batch with a record for each character, to a cluster of one node.
 pub fn produce(cluster: &Cluster, topic: &str, keys: &str, timestamp: i64) {
     let mut batch = RecordBatchBuilder::new();
     for key in keys.bytes() {

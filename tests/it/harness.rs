@@ -314,7 +314,6 @@ impl Cluster {
         self.nodes[i].process.as_mut().is_some_and(|process| process.0.try_wait().unwrap().is_none())
     }
 
-    /// `/metrics` of a node.
     pub fn metrics(&self, i: usize) -> String {
         let url = self.url(i, "/metrics");
         self.agent().get(&url).call().unwrap().body_mut().read_to_string().unwrap()

@@ -96,7 +96,7 @@ fn revoke(cluster: &Cluster, names: &[&str]) {
     fs::write(cluster.security_file("ca.crl"), list.signed_by(&ca.unwrap()).unwrap().der()).unwrap();
 }
 
-/// Also returns the port of the listener that requires a certificate.
+/// Starts a node. Also returns the port of its listener that requires a certificate.
 fn node_with_revocation_list() -> (Cluster, u16) {
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.secure();

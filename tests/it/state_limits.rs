@@ -35,7 +35,7 @@ fn has_logged(cluster: &Cluster, node: usize, parts: &[&str]) -> bool {
     log.lines().any(|line| parts.iter().all(|part| line.contains(part)))
 }
 
-/// Long, so that a few groups reach the limit.
+/// A long group id, so that a few groups reach the limit.
 fn group(number: usize) -> String {
     format!("{number:01000}")
 }

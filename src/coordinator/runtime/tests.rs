@@ -1,5 +1,4 @@
-//! Tests the coordinator runtime's loads, leases and writes, with a group shard on an in-memory
-//! log.
+//! Tests the runtime's loads, leases and writes, with a group shard on an in-memory log.
 
 use super::super::group::{
     CommittedPartition, CommittedTopic, FetchTopic, HeartbeatRequest, JoinGroupRequest, JoinProtocol, MemberId,

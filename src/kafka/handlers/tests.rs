@@ -235,7 +235,6 @@ impl Fixture {
         Self::start_with(FeatureLevel::METADATA_3.as_newest())
     }
 
-    /// Starts with additional metadata records.
     fn start_with(more: Vec<MetadataRecord>) -> Self {
         let (store, mut log) = (store(), Log::new());
         let replicas = start(&store);

@@ -13,7 +13,7 @@ use wire::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
 const ID: &str = "x";
 
 impl Fixture {
-    /// With transactions enabled and their coordinator loaded. The topic `away` is unreachable.
+    /// A broker whose transaction coordinator is loaded. The topic `away` is unreachable.
     pub(super) async fn with_transactions() -> Self {
         let mut more = alone("__transaction_state", TopicId(Uuid::from_u128(20)));
         more.push(registration(OTHER, 2));

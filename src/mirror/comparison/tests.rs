@@ -4,7 +4,7 @@ use super::*;
 use crate::reader::test_log::TestLog;
 use rookery_protocol::messages::fetch::AbortedTransaction;
 
-/// With memory for one key, so that several keys need several passes.
+/// Compares the logs with memory for one key, so that several keys need several passes.
 async fn compare(source: &TestLog, local: &TestLog) -> Option<i64> {
     let end = source.end().min(local.end());
     let comparison = Comparison {

@@ -13,7 +13,7 @@ const EPOCHS: [SourceEpoch; 2] =
     [SourceEpoch { epoch: 5, start_offset: 0 }, SourceEpoch { epoch: 8, start_offset: 30 }];
 const SOURCE: SourceLog = SourceLog { leader_epoch: 8, start: 0, end: 50, epoch_end: Some(30) };
 
-/// Two records.
+/// A batch of two records.
 fn batch(offset: i64, epoch: i32, value: &[u8]) -> RecordBatch {
     let mut builder = RecordBatchBuilder::new().place(offset, epoch).producer(1, 0, 0).transactional(true);
     builder.push(1, None, Some(value), &[]).push(2, None, Some(value), &[]);

@@ -25,7 +25,7 @@ async fn dial(address: String) -> Result<Stream, ClientError> {
     Ok(stream)
 }
 
-/// Also returns the list of dialed addresses.
+/// A source at these addresses, and the list of the addresses that it has dialed.
 fn source(addresses: &str) -> (Remote, Arc<Mutex<Vec<String>>>) {
     let pool = Pool::new("test", 1 << 20);
     let sources = Sources::new(&Settings::of(&[("mirror.sources", "*:1")]), pool.clone(), pool);

@@ -110,7 +110,7 @@ fn values(batches: Vec<Bytes>) -> String {
 }
 
 impl Pair {
-    /// Both have `ab`, and [`ME`] leads.
+    /// Both brokers have the records `ab`, and [`ME`] leads.
     async fn new() -> Self {
         Self::after(&[]).await
     }

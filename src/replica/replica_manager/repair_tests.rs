@@ -1,5 +1,4 @@
-//! Tests the repair of damaged batches between two brokers, which start with the same three
-//! batches.
+//! Tests repairs between two brokers that start with the same three batches.
 
 use super::repair::Waiting;
 use super::*;

@@ -40,7 +40,7 @@ fn fetch(manager: &ReplicaManager, offset: i64) {
     manager.partition(P).unwrap().follower_fetch(OTHER, BrokerEpoch(2), &position).unwrap();
 }
 
-/// Leads 100 records. The other broker is running, and outside the ISR.
+/// A leader with 100 records. The other broker is running, and outside the ISR.
 fn leader_without_followers() -> (Arc<ReplicaManager>, Log) {
     let (store, mut log) = (store(), Log::new());
     let clock = Arc::new(TokioClock(tokio::time::Instant::now()));

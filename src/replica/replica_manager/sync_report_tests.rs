@@ -19,7 +19,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// Three records are queued.
+    /// A follower with three queued records.
     fn new() -> Self {
         let (store, mut log) = (store(), Log::new());
         let manager = start(&store);

@@ -147,7 +147,7 @@ async fn a_batch_refused_before_its_replica_exists_is_not_overtaken() {
     assert_eq!((append(id, 0), append(id, 1)), (Ok(0), Ok(1)));
 }
 
-/// It must not wait for its timeout, since a new produce would be rejected at once.
+/// A produce must not wait for its timeout, since a new one would be rejected at once.
 #[tokio::test]
 async fn raising_min_insync_replicas_fails_waiting_produces() {
     let (store, mut log) = (store(), Log::new());

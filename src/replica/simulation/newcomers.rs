@@ -17,11 +17,11 @@ use rookery_testing::{every_seed, seeds};
 
 /// Batches per producer: the most that it can have in flight to two brokers.
 const BATCHES: i32 = 10;
-/// Above the ids and the values of the world's own producers.
+/// The first id of these producers, above the ids and values of the world's own producers.
 const FIRST: u64 = 1 << 32;
 
 struct Newcomer {
-    /// Also the value of its first batch.
+    /// The producer id, which is also the value of its first batch.
     id: u64,
     /// The presumed leader.
     to: usize,

@@ -37,7 +37,6 @@ impl Leader {
         self.node.append(batch(7, i32::try_from(round).expect("few rounds"), u64::from(round))) + 1
     }
 
-    /// The next fetch of the session.
     pub fn next_fetch(&mut self, fetch_offset: i64, synced: i64) -> ReplicaFetchRequest {
         self.session.epoch += 1;
         self.fetch(fetch_offset, synced)

@@ -20,7 +20,7 @@ fn lead_alone(leader: &SingleReplica, epoch: i32) {
     leader.partition.apply(&state, &[], &entry.brokers).expect("it leads");
 }
 
-/// Has confirmed the deletion of the first of its four records.
+/// A leader that has confirmed the deletion of the first of its four records.
 fn leader() -> SingleReplica {
     let leader = SingleReplica::new(NodeId(1));
     lead_alone(&leader, 0);

@@ -182,7 +182,7 @@ enum Packet {
 struct Producer {
     id: i64,
     next_sequence: i32,
-    /// Not acknowledged, in order.
+    /// The unacknowledged batches, in order.
     window: Vec<InFlight>,
     /// The index of the connected broker.
     to: usize,

@@ -110,7 +110,6 @@ pub fn start(store: &Arc<MemoryStore>) -> Arc<ReplicaManager> {
     start_with_clock(store, Arc::new(TestClock::default()))
 }
 
-/// Like [`start`], with the given clock.
 pub fn start_with_clock(store: &Arc<MemoryStore>, clock: Arc<impl Clock + 'static>) -> Arc<ReplicaManager> {
     let pool = PeerPool::new(
         identity(ME),
@@ -341,7 +340,6 @@ pub fn batch(timestamps: &[i64]) -> Bytes {
     batch.build().expect("a batch").into_bytes()
 }
 
-/// One record of a transaction.
 pub fn transactional_batch(producer_id: i64, epoch: i16, sequence: i32) -> Bytes {
     let mut batch = RecordBatchBuilder::new().producer(producer_id, epoch, sequence).transactional(true);
     batch.push(1000, None, Some(b"v"), &[]);

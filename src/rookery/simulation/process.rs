@@ -69,7 +69,6 @@ pub(super) struct Start {
     pub bucket: Option<Bucket>,
 }
 
-/// A running process.
 pub(super) struct Process {
     runtime: Runtime,
     began: Instant,

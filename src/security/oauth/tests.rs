@@ -104,7 +104,7 @@ fn spellings(bytes: &[u8]) -> [String; 5] {
     ]
 }
 
-/// Also asserts that the signature does not hold for other claims.
+/// Whether a token with this signature is accepted. It must not hold for other claims.
 async fn is_accepted(key: Value, algorithm: &str, sign: impl Fn(&str) -> Vec<u8>) -> bool {
     let f = listener_with(&json!({"keys": [key]}), &EXPECTED).unwrap();
     let [message, other] = ["alice", "bob"].map(|name| unsigned(json!({"alg": algorithm}), &json!({"sub": name})));

@@ -30,7 +30,7 @@ fn transactional(base_offset: i64, epoch: i16) -> Bytes {
     TestBatch { base_offset, producer: Some((PRODUCER, epoch, 0)), ..TestBatch::transactional() }.build()
 }
 
-/// With a producer epoch and a coordinator epoch that would fence the local ones.
+/// A marker whose producer epoch and coordinator epoch would fence the local ones.
 fn marker(offset: i64, committed: bool) -> Bytes {
     TransactionMarker::new(PRODUCER, 50, 50, committed).to_batch(1000).assign_offsets(offset, 90).into_bytes()
 }

@@ -14,7 +14,7 @@ fn append(rig: &Rig, batch: Bytes, now_ms: i64) -> AppendInfo {
     info
 }
 
-/// Its timestamp is in 1970.
+/// A producer's first batch, with a timestamp in 1970.
 fn first_batch(id: i64) -> Bytes {
     TestBatch { producer: Some((id, 0, 0)), ..TestBatch::default() }.build()
 }

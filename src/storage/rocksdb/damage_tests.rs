@@ -21,7 +21,7 @@ const ONE_PASS: ReadLimit = ReadLimit { max_bytes: 1 << 20, at_least_one: true }
 struct Image {
     temp: tempfile::TempDir,
     hit: TopicIdPartition,
-    /// In another column family.
+    /// A partition in another column family.
     other: TopicIdPartition,
     written: Vec<Bytes>,
     /// The table that holds the batches of `hit`.

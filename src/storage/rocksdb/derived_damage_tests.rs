@@ -237,7 +237,7 @@ fn compaction_keeps_the_size_exact_with_a_damaged_time_block() {
     assert_eq!(disk.load(log.topic_id_partition()).size_bytes(), log.size_bytes());
 }
 
-/// Its bytes occur only in the snapshots of the log that a test damages.
+/// A producer id whose bytes occur only in the snapshots of the log that a test damages.
 const MARKED_PRODUCER: i64 = 0x5a5b_5c5d_5e5f_6061;
 
 fn data(producer_id: i64, sequence: i32) -> Bytes {

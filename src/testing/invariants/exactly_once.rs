@@ -20,10 +20,10 @@ pub type Value = usize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Open,
-    /// It has requested the commit, which may or may not happen.
+    /// The producer has requested the commit, which may or may not happen.
     Unknown,
     Committed,
-    /// It will never request the commit.
+    /// The producer will never request the commit.
     Aborted,
 }
 

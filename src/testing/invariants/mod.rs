@@ -73,7 +73,6 @@ pub use unfenced::unfenced;
 /// One stored record: offset, leader epoch, value.
 pub type Record = (i64, i32, u64);
 
-/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The invariant's name. Rows of `mutations.tsv` refer to it.
@@ -94,7 +93,6 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// The invariants of one partition.
 #[derive(Default)]
 pub struct PartitionInvariants {
     pub single_leader: SingleLeader,

@@ -64,7 +64,7 @@ impl Retained {
         self.deletions.push(Deletion { topic, partition, before, ended_at: None });
     }
 
-    /// No DeleteRecords request can take effect any more.
+    /// Records that no DeleteRecords request can take effect any more.
     pub fn end_deletions(&mut self, now: u64) {
         self.deletions.iter_mut().for_each(|deletion| _ = deletion.ended_at.get_or_insert(now));
     }
@@ -108,7 +108,7 @@ impl Retained {
         }
     }
 
-    /// No acknowledged record was overwritten or dropped as aborted, even if it was deleted later.
+    /// Fails if an acknowledged record, even a deleted one, was overwritten or dropped as aborted.
     pub fn check_history(&self) -> Result<(), Violation> {
         let mut by_offset = BTreeMap::new();
         for record in &self.acknowledged {

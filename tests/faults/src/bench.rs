@@ -59,7 +59,6 @@ impl Bench {
         Ok(Target { bootstrap: cluster.bootstrap(), topic, partitions: i32::try_from(leaders.len())? })
     }
 
-    /// Starts a client.
     pub fn client(&self, library: Library, role: Role, rate: f64, writer: i64, target: &Target) -> Result<Client> {
         let name = format!("{}-{}-{}", target.topic, library.name(), role.name());
         let group = format!("{}-{}", target.topic, library.name());
@@ -189,7 +188,6 @@ pub struct Case<'c> {
     pub n: usize,
 }
 
-/// Nanoseconds as milliseconds.
 pub fn milliseconds(time: Time) -> f64 {
     time as f64 / 1e6
 }

@@ -20,7 +20,7 @@ pub const TOPIC_CONFIGS: [&str; 2] = ["remote.storage.enable=true", "local.reten
 const SCRIPT: &str = "scripts/seaweedfs";
 const HOST: Port = Port::Clients(2);
 const SERVER: i32 = 1;
-/// More than any request without a body.
+/// The size from which a request counts as an upload: more than any request without a body.
 const UPLOAD_BYTES_MIN: u64 = 1500;
 
 /// SeaweedFS names Unix sockets after its eight ports, and concurrent labs share those.

@@ -12,7 +12,6 @@ use std::ops::DerefMut;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// The port of the Kafka listener.
 pub const KAFKA_PORT: u16 = 9092;
 
 /// The address of a node's Kafka listener.
@@ -24,11 +23,9 @@ pub fn address(id: i32) -> SocketAddr {
 pub trait Cluster: DerefMut<Target = Processes> {
     /// The broker's name in tables.
     fn name(&self) -> &'static str;
-    /// The broker's version string.
     fn version(&self) -> String;
     /// The timeout of every wait for the cluster.
     fn wait_timeout(&self) -> Duration;
-    /// Starts a node.
     fn start(&mut self, lab: &Lab, id: i32) -> Result<()>;
     /// Fails, with the reason, while the node does not serve clients.
     fn ready(&self, id: i32) -> Result<()>;

@@ -67,7 +67,6 @@ impl Disks {
         self.missing.clone()
     }
 
-    /// The disk of a node.
     pub fn of(&self, id: i32) -> Result<&Disk> {
         let found = self.all.iter().find(|(node, _)| *node == id);
         found.map(|(_, disk)| disk).context("this node has no disk of its own")

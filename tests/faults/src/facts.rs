@@ -31,11 +31,9 @@ pub struct Read<'a> {
     pub pass: u32,
     /// The partition.
     pub p: i32,
-    /// The leader that served the read.
     pub leader: i32,
     /// The offset and value of every record.
     pub rows: Vec<(Offset, Value)>,
-    /// The batches that contained the records.
     pub batches: &'a [Batch],
 }
 
@@ -74,7 +72,6 @@ pub struct Register<'a> {
     pub o: Offset,
 }
 
-/// A fault that was injected.
 #[derive(Debug, Clone, Default)]
 pub struct Injected {
     /// Its number in the run.
@@ -86,7 +83,6 @@ pub struct Injected {
     pub inject: Time,
     /// The evidence that it took effect.
     pub effect: Option<String>,
-    /// When it was healed.
     pub heal: Option<Time>,
     /// When the cluster reported that it was healthy again.
     pub normal: Option<Time>,
@@ -114,7 +110,6 @@ pub struct Facts<'a> {
     pub acks: Vec<Ack>,
     /// Values that were certainly never sent.
     pub failed: HashSet<Value>,
-    /// Values whose outcome is unknown.
     pub unknown: HashMap<Value, Time>,
     /// The records that consumers without a group received.
     pub polls: Vec<Poll<'a>>,
@@ -144,19 +139,13 @@ pub struct Facts<'a> {
     pub phases: Vec<(Time, Phase)>,
     /// Whether the run was meant to have no faults.
     pub is_control: bool,
-    /// The client libraries.
     pub clients: &'a [String],
-    /// The workloads that the clients ran.
     pub workloads: &'a [Workload],
     /// The events of the transactional and compacted workloads.
     pub ledger: Ledger<'a>,
-    /// The events of the queue workload.
     pub queue: crate::queue::Ledger<'a>,
-    /// The events of the administration workload.
     pub administration: crate::administration::Ledger<'a>,
-    /// The events of the mirror workload.
     pub mirror: crate::mirror::Ledger<'a>,
-    /// The events of the schema workload.
     pub schema: crate::schema::Ledger<'a>,
 }
 
@@ -164,7 +153,6 @@ pub struct Facts<'a> {
 pub const NEVER: Time = Time::MAX;
 
 impl<'a> Facts<'a> {
-    /// Indexes a history.
     pub fn of(history: &'a History) -> Facts<'a> {
         let header = &history.header;
         let mut facts = Facts {

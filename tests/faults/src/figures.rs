@@ -88,7 +88,6 @@ impl Figures {
         Ok(Figures { file: file.with_context(|| format!("cannot write {}", path.display()))?, path })
     }
 
-    /// Appends a figure.
     pub fn add(&mut self, figure: &Figure) -> Result<()> {
         let mut line = serde_json::to_vec(figure)?;
         line.push(b'\n');

@@ -64,7 +64,6 @@ pub struct GapsArguments {
     kafka: KafkaArguments,
 }
 
-/// The broker implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Broker {
     /// Rookery

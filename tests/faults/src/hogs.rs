@@ -26,7 +26,6 @@ const IDLE_MAX: f64 = 0.03;
 /// The interval between two synced writes of the probe.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
 
-/// A harsh condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Condition {
     /// One process per core that never sleeps, at the nodes' priority

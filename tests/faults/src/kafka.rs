@@ -39,7 +39,6 @@ pub struct KafkaArguments {
     pub kafka_heap: String,
 }
 
-/// The nodes of a Kafka cluster.
 pub struct KafkaNodes {
     libs: PathBuf,
     heap: String,

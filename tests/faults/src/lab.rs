@@ -20,7 +20,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// An endpoint linked to the bridge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Port {
-    /// A node by its id.
     Node(i32),
     /// One of the two client namespaces, 1 or 2.
     Clients(u8),
@@ -34,7 +33,6 @@ impl Port {
         (1..=nodes).map(Port::Node).chain([Port::Clients(1), Port::Clients(2), Port::Observer]).collect()
     }
 
-    /// The endpoint's IP address.
     pub fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, 0, self.host())
     }

@@ -52,7 +52,6 @@ pub struct LatencyArguments {
     place: CommonArguments,
 }
 
-/// How the controller changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Change {
     /// `rookery quorum transfer` on three nodes that are both brokers and controllers

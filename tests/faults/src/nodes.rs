@@ -16,7 +16,6 @@ use std::time::Duration;
 
 const PEER_PORT: u16 = 9192;
 const HTTP_PORT: u16 = 8090;
-/// The timeout of a measurement's waits.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout of a health check, which a node responds to without waiting.
@@ -38,7 +37,6 @@ pub struct View {
 
 #[derive(Debug, Clone, Deserialize)]
 pub struct QuorumView {
-    /// The active controller.
     pub controller: Option<ControllerView>,
     /// Raft's term.
     pub term: u64,
@@ -57,7 +55,6 @@ pub struct BrokerView {
     pub leads: usize,
 }
 
-/// Partition counts.
 #[derive(Debug, Clone, Deserialize)]
 pub struct PartitionView {
     pub total: usize,
@@ -80,13 +77,11 @@ pub struct EventPage {
 /// An entry of the cluster's event log.
 #[derive(Debug, Clone, Deserialize, serde::Serialize)]
 pub struct EventView {
-    /// Its sequence number.
     pub number: u64,
     /// The time on the controller's wall clock.
     pub time: String,
     /// Such as `broker_fenced`.
     pub kind: String,
-    /// The description.
     pub what: String,
     #[serde(default)]
     pub because: String,
@@ -113,9 +108,7 @@ impl Role {
     }
 }
 
-/// The nodes of a Rookery cluster.
 pub struct Nodes {
-    /// The binary that the nodes run.
     pub binary: PathBuf,
     dir: PathBuf,
     settings: Vec<String>,
@@ -175,7 +168,6 @@ impl Nodes {
         self.places = places;
     }
 
-    /// Nodes with one of these roles.
     fn with_roles(&self, selected: &[Role]) -> Vec<i32> {
         let ids = self.ids().into_iter().zip(&self.roles);
         ids.filter(|(_, role)| selected.contains(role)).map(|(id, _)| id).collect()

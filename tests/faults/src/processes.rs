@@ -63,7 +63,6 @@ impl Processes {
         kill_process(pid, signal).with_context(|| format!("signalling node {id}"))
     }
 
-    /// The process id of a node.
     pub fn pid(&mut self, id: i32) -> Result<Pid> {
         let child = self.node(id).child.as_ref().with_context(|| format!("node {id} does not run"))?;
         Pid::from_raw(child.id().cast_signed()).context("no pid")

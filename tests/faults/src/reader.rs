@@ -33,13 +33,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of reading a whole partition.
 pub struct PartitionContents {
-    /// The leader that served the read.
     pub leader: i32,
     /// Its leader epoch.
     pub epoch: i32,
     /// The offset and value of every record.
     pub rows: Vec<(Offset, Value)>,
-    /// The batches that contained the records.
     pub batches: Vec<Batch>,
 }
 
@@ -66,13 +64,11 @@ pub fn describe(nodes: &[i32], topic: &str) -> Result<(MetadataResponse, Metadat
     Ok((metadata, described))
 }
 
-/// The names of all topics.
 pub fn topics(nodes: &[i32]) -> Result<Vec<String>> {
     let metadata = any(nodes, |wire, deadline| wire.metadata(None, deadline))?;
     Ok(metadata.topics.into_iter().filter_map(|t| t.name).map(|n| n.to_string()).collect())
 }
 
-/// The isolation level of a request.
 #[derive(Clone, Copy)]
 pub enum Isolation {
     /// `read_uncommitted`
@@ -104,7 +100,6 @@ impl Leader {
         Ok(Leader { id: found.leader_id, epoch: found.leader_epoch, topic: SmolStr::new(topic), p, wire })
     }
 
-    /// Sends one ListOffsets request.
     pub fn list_offset(&mut self, timestamp: i64, isolation: Isolation) -> Result<Offset> {
         let p = self.p;
         let request = ListOffsetsRequest {
@@ -133,7 +128,6 @@ impl Leader {
             .remove(0))
     }
 
-    /// Sends one Fetch request.
     pub fn fetch(&mut self, offset: Offset, isolation: Isolation) -> Result<PartitionData> {
         let p = self.p;
         let part = self.fetch_unchecked(offset, isolation)?;
@@ -231,7 +225,6 @@ pub fn value(bytes: &[u8]) -> Value {
     std::str::from_utf8(&bytes[..digits]).ok().and_then(|d| d.parse().ok()).unwrap_or(-1)
 }
 
-/// The node that coordinates a group.
 pub fn coordinator(nodes: &[i32], group: &str) -> Result<i32> {
     any(nodes, |wire, deadline| find_coordinator(wire, group, deadline))
 }
@@ -241,7 +234,6 @@ pub fn transaction_coordinator(nodes: &[i32], id: &str) -> Result<i32> {
     any(nodes, |wire, deadline| find_key(wire, TRANSACTION_KEY, id, deadline))
 }
 
-/// Sends one FindCoordinator request.
 pub fn find_coordinator(wire: &mut Wire, group: &str, deadline: Instant) -> Result<i32> {
     find_key(wire, GROUP_KEY, group, deadline)
 }

@@ -47,7 +47,6 @@ pub struct RollingArguments {
     place: CommonArguments,
 }
 
-/// One node's restart.
 struct Restart {
     node: i32,
     began: Time,

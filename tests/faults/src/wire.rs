@@ -199,7 +199,6 @@ pub fn explain(code: i16) -> String {
     ErrorCode::from_code(code).map_or_else(|| format!("error {code}"), |e| e.name().to_owned())
 }
 
-/// Time until the deadline.
 pub fn left(deadline: Instant) -> Result<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() {

@@ -24,7 +24,6 @@ const RECENT_BYTES: u64 = 64 << 10;
 /// Bytes of a record's value, by default.
 pub const RECORD_BYTES: u32 = 100;
 
-/// A client library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Library {
     /// librdkafka, through confluent-kafka.
@@ -82,7 +81,6 @@ pub struct ClientPaths {
     pub programs: PathBuf,
 }
 
-/// The role of a client process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Sends unique values to every partition.
@@ -93,7 +91,6 @@ pub enum Role {
     Tail,
     /// Reads as a member of a group.
     Member,
-    /// Creates topics.
     Topics,
     /// Runs the [transactional and compacted workloads](crate::exactly_once). librdkafka only.
     ExactlyOnce,
@@ -146,20 +143,16 @@ pub struct Goal {
     /// `HOST:PORT,…`
     pub bootstrap: String,
     pub topic: String,
-    /// The partition count.
     pub partitions: i32,
 }
 
-/// A running client process.
 pub struct Client {
     pub plan: Plan,
     process: Child,
-    /// The run's directory.
     run: PathBuf,
 }
 
 impl Plan {
-    /// Starts the client.
     pub fn start(&self, lab: &Lab, runtimes: &ClientPaths, run: &Path, goal: &Goal) -> Result<Client> {
         let mut command = match self.library {
             Library::Librdkafka => {

@@ -101,7 +101,6 @@ pub fn streams_join() -> StreamsGroupHeartbeatRequest {
     })
 }
 
-/// Deletes all ACLs of a user.
 pub fn delete_acls(user: usize) -> DeleteAclsRequest {
     let filter = delete_acls::DeleteAclsFilter {
         resource_type_filter: ANY,

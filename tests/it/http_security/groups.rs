@@ -11,7 +11,7 @@ fn run(cluster: &Cluster, line: &str) {
     cluster.rookery(&line.split(' ').collect::<Vec<_>>(), "");
 }
 
-/// One partition with ten records.
+/// Creates a topic of one partition with ten records.
 fn create_topic(cluster: &Cluster, name: &str) {
     run(cluster, &format!("topic create {name} --partitions 1"));
     cluster.produce(name, 0..10);

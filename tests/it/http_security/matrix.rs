@@ -3,7 +3,7 @@
 use super::{Client, secured_node};
 use std::collections::BTreeSet;
 
-/// Its header explains the format.
+/// The grants that each route needs. The file's header explains the format.
 pub(super) const MATRIX: &str = include_str!("matrix.txt");
 const EVERYTHING: [&str; 4] = ["ALL:CLUSTER", "ALL:TOPIC:*", "ALL:GROUP:*", "ALL:TRANSACTIONAL_ID:*"];
 
@@ -36,7 +36,7 @@ impl<'a> Row<'a> {
         Self { status: fields[0].parse().unwrap(), method: fields[1], route: fields[2], body: fields[3] }
     }
 
-    /// As in [`operations`].
+    /// The row's `METHOD ROUTE`, as in [`operations`].
     pub(crate) fn operation(&self) -> String {
         format!("{} {}", self.method, self.route.split('?').next().unwrap())
     }

@@ -44,7 +44,7 @@ impl Client {
         Self::plain(cluster, i).basic("admin", &cluster.admin_password())
     }
 
-    /// For a cluster without security.
+    /// A client for a cluster without security.
     pub(crate) fn plain(cluster: &Cluster, i: usize) -> Self {
         let clusters = cluster.until("the HTTP API serves", || cluster.get(i, "/v3/clusters"));
         let cluster_path = format!("/v3/clusters/{}", clusters["data"][0]["cluster_id"].as_str().unwrap());

@@ -5,7 +5,7 @@ use crate::harness::rookery;
 use crate::mirroring::committed;
 use crate::raw_clients::Producer;
 
-/// Its restore key is the one in [`SETTINGS`].
+/// The stored bucket. Its restore key is the one in [`SETTINGS`].
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/bucket-1");
 
 fn copy(from: &Path, to: &Path) {

@@ -19,7 +19,7 @@ const CHANGE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Request {
     pub method: String,
-    /// With the prefix `p/`. Empty for a list or a bulk delete.
+    /// The object key, with the prefix `p/`. Empty for a list or a bulk delete.
     pub key: String,
     pub query: BTreeMap<String, String>,
     headers: BTreeMap<String, String>,

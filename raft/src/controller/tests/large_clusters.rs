@@ -1,5 +1,4 @@
-//! Tests the replica index and the bounds on entries, which keep decisions small in a large
-//! cluster.
+//! Tests the replica index and the bounds on entries that keep decisions small in large clusters.
 
 use super::*;
 

@@ -37,7 +37,7 @@ fn pairs(configs: &str) -> impl Iterator<Item = (String, String)> {
     configs.split(' ').filter_map(|pair| pair.split_once('=')).map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
-/// Without a topic, it sets the cluster's configs.
+/// Sets the configs of a topic, or the cluster's if `topic` is empty.
 pub(super) fn set(cluster: &mut Cluster, topic: &str, configs: &str) -> Result<(), String> {
     let resource = if topic.is_empty() { ConfigResource::cluster() } else { ConfigResource::topic(topic) };
     let changes = pairs(configs).map(|(name, value)| ConfigChange { name, op: ConfigOp::Set(value) }).collect();

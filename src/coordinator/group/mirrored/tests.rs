@@ -18,7 +18,7 @@ const MIRROR: &str = "old";
 const TOPIC: &str = "orders";
 const CLASSIC: &str = "g";
 const QUEUE: &str = "q";
-/// Unlike [`QUEUE`], the mirror selects it.
+/// A queue that the mirror selects, unlike [`QUEUE`].
 const SELECTED_QUEUE: &str = "selected";
 
 struct Mirrored {

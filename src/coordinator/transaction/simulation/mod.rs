@@ -80,7 +80,7 @@ struct Node {
     /// Its last poll wrote a Complete.
     completed_markers: bool,
     generations: Generations,
-    /// Each with the time of its last attempt.
+    /// The running marker jobs, each with the time of its last attempt.
     jobs: BTreeMap<u64, (MarkerJob, u64)>,
 }
 

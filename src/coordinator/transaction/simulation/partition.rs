@@ -28,7 +28,7 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Taken before the verification. A marker changes it.
+    /// The verification guard, which is taken before the verification. A marker changes it.
     pub fn guard(&self, write: &Write) -> u32 {
         self.producers.get(&write.producer.id).map_or(0, |state| state.markers)
     }

@@ -75,7 +75,7 @@ struct Totals {
     reread: usize,
 }
 
-/// Also asserts that no group skips a record, and that an exact translation rereads none.
+/// Translates every offset. No group may skip a record, or reread one after an exact translation.
 async fn translate_all(seeds: u64, conditions: Conditions) -> Totals {
     let mut totals = Totals::default();
     let decompressors = Decompressors::default();

@@ -46,7 +46,7 @@ struct Compacted {
     served: BTreeMap<(i64, u8), i64>,
     /// The highest horizon that was set while a replica was not assigned.
     partial_horizon: i64,
-    /// Its value when a leader last lacked it: the exception in `partition::horizon`.
+    /// `partial_horizon` when a leader last lacked it: the exception in `partition::horizon`.
     unprotected_end: i64,
     /// The situations that this run has reached.
     reached: BTreeSet<&'static str>,

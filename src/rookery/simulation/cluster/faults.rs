@@ -235,7 +235,6 @@ impl World {
         self.link_fault_ends.push(until);
     }
 
-    /// Two nodes cannot reach each other; the third reaches both.
     fn cut_link(&mut self, at: usize, until: u64) {
         self.seen.add("cuts");
         let (one, other) = (self.machines[at].id, self.machines[(at + 1) % self.machines.len()].id);

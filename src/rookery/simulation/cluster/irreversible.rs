@@ -20,7 +20,7 @@ use rookery_testing::seeds;
 use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;
-/// Longer than any run.
+/// A fault duration in milliseconds that outlasts any run.
 const UNTIL_HEALED: u64 = 600_000;
 const TIERED: (&str, &str) = ("remote.storage.enable", "true");
 

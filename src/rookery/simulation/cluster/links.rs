@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// Machine `n` leads partition `n` at first.
 const TOPIC: &str = "links";
 const STALL_MAX_MS: u64 = 2_000;
-/// Longer than it takes the connections on a cut link to time out.
+/// How long a cut lasts: long enough for the link's connections to time out.
 const CUT_MS: u64 = 7_000;
 /// The directions that each case cuts, between machines counted from the controller.
 const CUTS: [&[(usize, usize)]; 7] = [

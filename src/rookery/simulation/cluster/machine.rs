@@ -141,7 +141,6 @@ impl Machine {
         self.process.as_mut().filter(|_| self.stopped.is_none())
     }
 
-    /// The replica of a partition.
     pub fn replica(&self, id: TopicIdPartition) -> Option<Arc<Partition>> {
         self.process.as_ref()?.replicas()?.partition(id)
     }

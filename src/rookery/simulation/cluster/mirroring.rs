@@ -27,7 +27,7 @@ use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeMap;
 
 const MIRROR: &str = "mirror";
-/// As many as [`World::create_topics`] creates.
+/// The number of partitions that [`World::create_topics`] creates.
 const PARTITIONS: i32 = 4;
 
 /// A short run without crashes.
@@ -170,7 +170,7 @@ impl ClusterPair<'_> {
         })
     }
 
-    /// Also waits until both clusters have recovered and ended all transactions.
+    /// Stops the clients. Waits until both clusters have recovered and ended all transactions.
     fn stop_clients(&mut self) -> Result<(), Violation> {
         self.journal.borrow_mut().phase = Phase::Stopping;
         self.until("stopped clients", |pair| pair.workloads[pair.clients_at].applications.is_empty())?;

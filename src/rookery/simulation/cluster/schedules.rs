@@ -65,7 +65,7 @@ pub(crate) fn administration(seed: u64) -> Result<Seen, Violation> {
 
 /// How long the cluster is without a quorum, in milliseconds.
 const NO_QUORUM: u64 = 15_000;
-/// No producer waits longer for an acknowledgement.
+/// The longest time for which a producer may wait for an acknowledgement, in milliseconds.
 const ACK_WITHIN: u64 = 1_000;
 
 impl World {

@@ -16,7 +16,7 @@ use rookery_testing::{every_seed, seeds};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 
-/// From the writer's crash to the next registration.
+/// The time allowed from the writer's crash to the next registration.
 const FAILOVER_MS: u64 = 1_000;
 
 /// A short run: the highest id is deleted, all disks hang during a write, and the writer crashes.

@@ -30,7 +30,7 @@ fn random_schema(rng: &mut StdRng) -> AvroSchema {
     std::iter::repeat_with(|| parse(&random_type(rng, 3), &[], Strictness::Stored)).find_map(Result::ok).unwrap()
 }
 
-/// In the form that the encoder writes. `None` if it gets too deep.
+/// A payload in the form that the encoder writes. `None` if it gets too deep.
 fn random_payload(rng: &mut StdRng, schema: &AvroSchema, id: NodeId, depth: usize) -> Option<Vec<u8>> {
     let depth = depth.checked_sub(1)?;
     let pick = rng.random_range(0..3);

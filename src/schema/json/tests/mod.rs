@@ -23,7 +23,7 @@ fn parse(schema: &Value) -> JsonSchema {
     parse_with(schema, &[]).unwrap_or_else(|error| panic!("{schema}: {error}"))
 }
 
-/// Empty if the payload is valid.
+/// The reason why the payload is refused; empty if it is valid.
 fn refusal(schema: &Value, payload: &str) -> String {
     parse(schema).validate(payload.as_bytes(), Unchecked).err().map(|error| error.to_string()).unwrap_or_default()
 }

@@ -187,7 +187,7 @@ fn sent_offsets(acquired: &AcquiredBatches) -> Vec<i64> {
     records.map(|record| record.unwrap().offset).collect()
 }
 
-/// Also checks that every acquired record is in the response (the manager's invariant 3).
+/// The acquired offsets. Each must be in the response (the manager's invariant 3).
 fn acquired_offsets(acquired: &AcquiredBatches) -> Vec<i64> {
     let sent = sent_offsets(acquired);
     let offsets: Vec<_> = acquired.ranges.iter().flat_map(|range| range.first_offset..=range.last_offset).collect();

@@ -35,7 +35,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// With the default configs and a dead-letter topic, as changed by `configure`.
+    /// A partition with the default configs and a dead-letter topic, as changed by `configure`.
     fn new(configure: impl FnOnce(&mut SharePolicy)) -> Self {
         let mut policy = SharePolicy::resolve(&ProtocolConfigs::default(), &MetadataImage::default(), "g");
         policy.dead_letter = Some(DeadLetterPolicy { topic: "dlq.g".into(), copy_record: true });

@@ -22,7 +22,7 @@ struct OpenNode {
 }
 
 impl OpenNode {
-    /// With 25 batches, in the journal and in the index.
+    /// A node with 25 batches, in the journal and in the index.
     fn new() -> Self {
         let temp = tempfile::tempdir().unwrap();
         let store = open(&temp.path().join("node"));

@@ -24,12 +24,12 @@ const FIRST_LOCATION: u64 = 23;
 struct Indexed {
     store: Arc<RocksDbStore>,
     directory: LogDirectory,
-    /// Empty, so its keys will fall into the gap of the table's first block.
+    /// An empty log, whose keys will fall into the gap of the table's first block.
     later: Arc<PartitionLog>,
-    /// Fills about four blocks.
+    /// A log whose keys fill about four blocks.
     hit: Arc<PartitionLog>,
     written: Vec<Bytes>,
-    /// Alone in `old_segment`.
+    /// The only log in `old_segment`.
     old: Arc<PartitionLog>,
     old_segment: PathBuf,
     table: PathBuf,
@@ -67,7 +67,7 @@ impl Indexed {
         fs::File::options().write(true).open(&self.table).unwrap().write_all_at(bytes, at).unwrap();
     }
 
-    /// Two bits, because a pass would correct one.
+    /// Flips two bits, because a reclaim pass would correct one.
     fn flip(&self, at: u64) {
         self.overwrite(at, &[self.intact[at as usize] ^ 0x60]);
     }

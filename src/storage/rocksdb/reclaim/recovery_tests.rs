@@ -13,7 +13,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Its tables hold the small batches themselves.
+/// A class whose tables hold the small batches themselves.
 const CLASS: LogClass = LogClass::Compacted;
 const SECTOR: [u8; 512] = [0; 512];
 

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use uuid::Uuid;
 
-/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -46,12 +45,10 @@ impl std::fmt::Display for Partition {
     }
 }
 
-/// One record batch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Batch {
     /// Where it was sent.
     pub partition: Partition,
-    /// The value of each record.
     pub values: Range<Value>,
     /// The acknowledged base offset; `None` if the outcome is unknown.
     pub o: Option<Offset>,

@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 pub struct Ledger<'a> {
     /// The events of one process are in the order in which it recorded them.
     pub events: Vec<(Time, &'a Event)>,
-    /// The batches by their first value.
     pub batches: BTreeMap<Value, (Time, &'a Batch)>,
-    /// With the time at which each request ended.
+    /// The DeleteRecords requests, each with the time at which it ended.
     pub deletions: Vec<(Time, &'a Deletion)>,
-    /// With the time at which each read ended.
+    /// The reads of partitions, each with the time at which it ended.
     pub logs: Vec<(Time, &'a Log)>,
     /// When each topic's retention was first shortened.
     expiries: BTreeMap<&'a str, Time>,

@@ -45,9 +45,9 @@ use std::time::Duration;
 pub const PREFIX: &str = "faults-admin-";
 /// Loses records only to DeleteRecords.
 pub const PURGED: &str = "faults-admin-purged";
-/// Is also emptied by retention.
+/// A topic that retention also empties.
 pub const EXPIRING: &str = "faults-admin-expiring";
-/// Is also deleted and created again.
+/// A topic that is also deleted and created again.
 pub const RECREATED: &str = "faults-admin-recreated";
 pub const TOPICS: [&str; 3] = [PURGED, EXPIRING, RECREATED];
 /// The partitions of a new topic.

@@ -206,7 +206,6 @@ impl Session {
         succeeded(results.map(|result| result.error_code).chain([response.error_code]))
     }
 
-    /// Sets a topic config.
     pub(super) fn configure(&mut self, topic: &str, name: &str, value: &str) -> Result<()> {
         let configs = vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
         let resource = AlterConfigsResource { resource_type: TOPIC_RESOURCE, resource_name: topic.into(), configs };
@@ -214,7 +213,6 @@ impl Session {
         succeeded(self.request_any(&request, INCREMENTAL_ALTER_CONFIGS)?.responses.iter().map(|r| r.error_code))
     }
 
-    /// The value of a topic config.
     pub(super) fn config(&mut self, topic: &str, name: &str) -> Result<String> {
         let resources = vec![DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE,

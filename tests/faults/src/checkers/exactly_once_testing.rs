@@ -5,7 +5,6 @@ use crate::exactly_once::{COMPACTED, Event, Row, Scan, TRANSACTIONS};
 use crate::facts::Facts;
 use crate::history::{Op, Value};
 
-/// The key of every record.
 const KEY: i64 = 7;
 
 fn rows(values: &[Value]) -> Vec<Row> {

@@ -160,7 +160,6 @@ pub mod testing {
     /// Time from one line to the next.
     const STEP: Time = 10;
 
-    /// Builds a history line by line.
     #[derive(Default)]
     pub struct HistoryBuilder {
         pub history: History,

@@ -4,7 +4,7 @@
 use crate::facts::Facts;
 use crate::history::Time;
 
-/// One anomaly for each account with such records.
+/// Reports one anomaly for each account with such records.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     facts.accounts.iter().filter_map(|(t, account)| Some((*t, account.loss()?))).collect()
 }

@@ -11,7 +11,6 @@ pub type Record = (i32, Key, Option<Value>);
 /// A record as read: offset, key, and value unless it is a tombstone.
 pub type Row = (Offset, Key, Option<Value>);
 
-/// One event of these workloads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, HashMap};
 /// A transaction, or records that were sent together without one.
 #[derive(Debug)]
 pub struct Write<'a> {
-    /// Its id in the history.
     pub id: i64,
     /// When it began.
     pub t: Time,
@@ -110,12 +109,10 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// The write that holds a value.
     pub fn write_of(&self, value: Value) -> Option<&Write<'a>> {
         self.writes.get(self.write_ids.get(&value)?)
     }
 
-    /// The writes to a topic.
     pub fn writes_to(&self, topic: &str) -> impl Iterator<Item = &Write<'a>> {
         self.writes.values().filter(move |write| write.topic == topic)
     }

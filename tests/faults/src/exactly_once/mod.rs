@@ -23,11 +23,9 @@ pub use ledger::{Action, Ledger, Write};
 use crate::workload::Library;
 use serde::{Deserialize, Serialize};
 
-/// The topic of [`Workload::Transactions`].
 pub const TRANSACTIONS: &str = "faults-transactions";
-/// The topic of [`Workload::Compaction`].
 pub const COMPACTED: &str = "faults-compacted";
-/// With a library's name, the output topic and the group of [`Workload::Pipeline`].
+/// A library's name follows it in the output topic and the group of [`Workload::Pipeline`].
 pub const OUTPUT_PREFIX: &str = "faults-output-";
 
 /// Tombstones expire before even the shortest fault is over.

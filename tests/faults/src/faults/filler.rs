@@ -17,7 +17,6 @@ const REQUEST_MAX: Duration = Duration::from_secs(30);
 
 /// One victim's partitions of the filler topic.
 pub struct Filler {
-    /// The victim.
     pub node: i32,
     /// The number of records that were sent.
     pub sent: Value,

@@ -22,12 +22,11 @@ use rustix::process::Signal;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// The name of this fault group.
 pub const GROUP: &str = "log-dirs";
 const DESCRIBE_LOG_DIRS: i16 = 4;
 const ALTER_REPLICA_LOG_DIRS: i16 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Fewer moves might all end before the node does.
+/// With fewer unfinished moves, all of them might end before the node stops.
 const UNFINISHED_MIN: usize = 3;
 
 type Inject = fn(&mut World, i32) -> Result<Box<dyn Active>>;

@@ -65,9 +65,7 @@ use std::process::Command;
 pub struct World {
     /// The network namespaces and their links.
     pub lab: Lab,
-    /// The nodes' processes.
     pub nodes: Nodes,
-    /// The source of all random choices.
     pub random: StdRng,
     /// Signals that the run must stop.
     pub stop: Stop,
@@ -96,11 +94,10 @@ pub struct World {
 /// Selects a fault's victim by its role at the time of the injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// Leads the most partitions of those that are not the active controller.
+    /// The node that leads the most partitions, apart from the active controller.
     Leader,
-    /// Leads the fewest partitions of those that are not the active controller.
+    /// The node that leads the fewest partitions, apart from the active controller.
     Follower,
-    /// Is the active controller.
     Controller,
 }
 
@@ -108,15 +105,10 @@ pub enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
     Nothing,
-    /// A packet pump.
     Pump,
-    /// [`World::clocks`].
     Clocks,
-    /// [`World::syncs`].
     Syncs,
-    /// [`World::sectors`].
     Sectors,
-    /// [`World::disks`].
     Disks,
     /// [`World::disks`], and cgroups that can throttle writes.
     Throttle,
@@ -237,7 +229,6 @@ impl World {
     }
 }
 
-/// Injects a fault.
 type Inject = Box<dyn Fn(&mut World, &str) -> Result<Box<dyn Active>>>;
 
 /// A fault that can be injected.
@@ -289,7 +280,6 @@ impl Kind {
     }
 }
 
-/// A fault that is active.
 pub trait Active {
     /// Describes the affected nodes and the fault's parameters.
     fn detail(&self) -> String;
@@ -303,7 +293,6 @@ pub trait Active {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()>;
 }
 
-/// All faults.
 pub fn catalogue() -> Vec<Kind> {
     [
         kill::kinds(),

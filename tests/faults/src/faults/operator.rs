@@ -15,12 +15,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two attempts, and between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The direction of a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ChangeDirection {
-    /// Away from the node.
     Away,
-    /// Back to the node.
     Back,
 }
 

@@ -13,7 +13,6 @@ use rookery_protocol::messages::metadata::MetadataResponseTopic;
 use rookery_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use std::time::{Duration, Instant};
 
-/// The name of this fault group.
 pub const GROUP: &str = "reassign";
 /// Longer than a fault lasts, so that no request is abandoned in flight.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

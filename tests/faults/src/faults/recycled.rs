@@ -17,7 +17,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The name of this fault group.
 pub const GROUP: &str = "power-recycled";
 /// One record fills a segment. The administration workload causes a reclaim pass every two seconds,
 /// which would seal a partly filled one.

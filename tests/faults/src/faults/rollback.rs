@@ -27,7 +27,7 @@ struct RolledBack {
     newer_records: usize,
 }
 
-/// While the others run, and while all nodes are down.
+/// A rollback while the other nodes run, and one while all nodes are down.
 pub fn kinds() -> Vec<Kind> {
     let of = |name, about, target, with_outage| Kind {
         name,
@@ -43,7 +43,6 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// Deletes the run's snapshots.
 pub fn remove_snapshots(scratch: &Path) -> Result<()> {
     if snapshots(scratch).exists() {
         fs::remove_dir_all(snapshots(scratch))?;

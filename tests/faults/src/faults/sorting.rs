@@ -19,7 +19,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The name of this fault group.
 pub const GROUP: &str = "sorting";
 const PARTITIONS: i32 = 32;
 const RECORD_BYTES: usize = 16 << 10;

@@ -7,7 +7,6 @@ use super::{Kind, Need, Target, World};
 use crate::nodes::{change_voters, voters};
 use anyhow::bail;
 
-/// The name of this fault group.
 pub const GROUP: &str = "voters";
 
 /// Voter changes of a leader or of the active controller.

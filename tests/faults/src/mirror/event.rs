@@ -10,7 +10,6 @@ use std::ops::Range;
 /// Identifies a set: two topics that are promoted together.
 pub type Set = u32;
 
-/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -34,7 +33,6 @@ pub enum Event {
     Log(Log),
 }
 
-/// One of the clusters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Side {
@@ -54,10 +52,8 @@ impl Side {
     }
 }
 
-/// A partition of either cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Partition {
-    /// The set of its topic.
     pub set: Set,
     /// Its topic in the set: 0 or 1.
     pub topic: usize,
@@ -79,12 +75,10 @@ impl Partition {
         Partition { set, topic: n % 2, p: (n % Self::PER_SET / 2) as i32 }
     }
 
-    /// The names of a set's topics.
     pub fn topic_names(set: Set) -> [String; 2] {
         [0, 1].map(|topic| Partition { set, topic, p: 0 }.topic_name())
     }
 
-    /// The name of its topic.
     pub fn topic_name(self) -> String {
         format!("faults-mirror-{}.{}", self.set, self.topic)
     }
@@ -103,7 +97,6 @@ pub struct Write {
     pub side: Side,
     /// The partition that it was sent to.
     pub partition: Partition,
-    /// The values of its records.
     pub values: Range<Value>,
     /// The first value of its transaction, if it has one.
     pub transaction: Option<Value>,
@@ -139,7 +132,7 @@ pub struct Commit {
     pub o: Offset,
     /// A time before the request was sent.
     pub since: Time,
-    /// Otherwise the outcome is unknown.
+    /// Whether the coordinator confirmed it. Otherwise the outcome is unknown.
     pub is_confirmed: bool,
 }
 

@@ -17,7 +17,6 @@ pub struct Ledger<'a> {
     pub commits: BTreeMap<Partition, Vec<&'a Commit>>,
     /// The reads of the copied group offsets.
     pub group_offsets: Vec<(Time, &'a GroupOffset)>,
-    /// The states of the sets' topics.
     pub states: Vec<(Time, Set, &'a [String; 2])>,
     /// When a status or an acknowledged local write first showed that each set had switched.
     pub switched: BTreeMap<Set, Time>,
@@ -71,7 +70,6 @@ impl<'a> Ledger<'a> {
         *first = t.min(*first);
     }
 
-    /// The write that had this value.
     pub fn write_of(&self, v: Value) -> Option<&'a Write> {
         let (_, (_, write)) = self.writes.range(..=v).next_back()?;
         write.values.contains(&v).then_some(*write)

@@ -4,7 +4,6 @@ use crate::history::{Offset, Time, Value};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// One event of the workload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub enum Event {
@@ -14,7 +13,7 @@ pub enum Event {
     Written { v: Value },
     /// The producer is about to send these values in one transaction.
     Begin { values: Range<Value> },
-    /// It is about to end that transaction.
+    /// The producer is about to end that transaction.
     Decide { values: Range<Value>, commit: bool },
     /// The coordinator confirmed the decision.
     Ended { values: Range<Value> },
@@ -28,7 +27,6 @@ pub enum Event {
     DeadLetters { group: String, records: Vec<Stored> },
 }
 
-/// One delivery of one record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Delivery {
     pub group: String,
@@ -38,7 +36,6 @@ pub struct Delivery {
     pub o: Offset,
     /// The value.
     pub v: Value,
-    /// The broker's delivery count.
     pub count: i16,
     /// A time before the request was sent. Libraries prefetch, so they give the consumer's start.
     pub since: Time,

@@ -6,7 +6,6 @@ use crate::history::{Offset, Time, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-/// A value that the producer sent.
 #[derive(Debug)]
 pub struct Sent {
     /// When it was sent.
@@ -19,7 +18,6 @@ pub struct Sent {
     pub written: Option<Time>,
 }
 
-/// A transaction of the producer.
 #[derive(Debug, Default)]
 pub struct Transaction {
     /// When the producer requested the commit.
@@ -44,7 +42,7 @@ pub struct RecordHistory<'a> {
 }
 
 impl RecordHistory<'_> {
-    /// From request to confirmation, the acknowledgements of these types that surely took effect.
+    /// The request-to-confirmation intervals of these acknowledgements, if they surely took effect.
     pub fn confirmed(&self, actions: &[Action]) -> Vec<Range<Time>> {
         let effective = self.deliveries.iter().filter_map(|delivery| {
             let ack = delivery.ack.filter(|ack| actions.contains(&ack.action))?;
@@ -111,7 +109,6 @@ impl RecordHistory<'_> {
 
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
-    /// The sent values.
     pub sent: BTreeMap<Value, Sent>,
     /// The transaction of each value.
     pub transactions: BTreeMap<Value, Transaction>,

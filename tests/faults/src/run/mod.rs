@@ -713,12 +713,10 @@ pub fn create_topic(nodes: &[i32], topic: &str, replicas: &[Vec<i32>], timeout: 
     }
 }
 
-/// The kernel's version.
 pub fn kernel() -> String {
     std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
 }
 
-/// Nanoseconds as seconds.
 pub fn seconds(time: Time) -> f64 {
     time as f64 / 1e9
 }

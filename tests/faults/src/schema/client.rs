@@ -21,13 +21,12 @@ const SHARED_SUBJECT_STEPS: Number = 100;
 /// The acknowledged registrations, which all clients share.
 #[derive(Default)]
 pub struct Acknowledged {
-    /// In the order of their first acknowledgement.
+    /// The versions, in the order of their first acknowledgement.
     pub versions: Vec<Registered>,
     /// When each node's newest acknowledged registration was sent.
     pub newest: BTreeMap<i32, Time>,
 }
 
-/// A handle to [`Acknowledged`].
 #[derive(Default, Clone)]
 pub struct Shared(Arc<Mutex<Acknowledged>>);
 

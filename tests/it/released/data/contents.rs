@@ -17,7 +17,7 @@ pub const RUNS: i64 = 3;
 pub const BATCHES_PER_RUN: i64 = 10;
 pub const RECORDS_PER_BATCH: i64 = 3;
 pub const RECORDS_PER_RUN: i64 = BATCHES_PER_RUN * RECORDS_PER_BATCH;
-/// Inside the second batch.
+/// The log start offset, which is inside the second batch.
 pub const LOG_START: i64 = 4;
 
 /// Resource, name and value. Those of each run are set in that run.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
-/// Its only record is encoded with a schema that has a reference.
+/// A topic whose only record is encoded with a schema that has a reference.
 pub const TOPIC: &str = "orders";
 const RECORD: &str = "{\"price\":{\"cents\":995}}\n";
 /// The highest schema id, which belongs to a permanently deleted schema.

@@ -14,7 +14,7 @@ use std::fs;
 use std::path::Path;
 
 const FIXTURE: &str = "standby-metadata-8.tar.gz";
-/// Each has a topic and a user of the same name.
+/// The mirrors. Each has a topic and a user of the same name.
 const MIRRORS: [&str; 2] = ["in-snapshot", "in-log"];
 
 #[test]

@@ -151,7 +151,6 @@ fn generate() {
     fs::write(folder.join("schemas.json"), export).unwrap();
 }
 
-/// The fixture of one release.
 struct Release {
     commit: &'static str,
     /// Present if the fixture has the contents of [`declared`].

@@ -15,7 +15,7 @@ pub const COMMITTABLE: usize = 1000;
 /// All that the cluster has acknowledged.
 #[derive(Default)]
 pub struct Acknowledged {
-    /// With the number of their records.
+    /// Each topic, with the number of its records.
     pub topics: Vec<(String, usize)>,
     /// The offsets of groups.
     pub commits: Vec<(String, i64)>,

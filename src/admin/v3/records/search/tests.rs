@@ -27,7 +27,7 @@ struct Log {
 }
 
 impl Log {
-    /// With compacted gaps between and inside batches, and transactions of one producer.
+    /// A log with compacted gaps between and inside batches, and transactions of one producer.
     fn random(rng: &mut StdRng, has_ordered_times: bool) -> Self {
         let mut log = Self::default();
         let mut time = 0;

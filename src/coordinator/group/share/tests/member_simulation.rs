@@ -19,7 +19,7 @@ use rookery_testing::{every_seed, seeds};
 
 const STEP: Duration = Duration::from_secs(1);
 const FAULTY_STEPS: usize = 80;
-/// Longer than the session timeout.
+/// The steps without faults, which together last longer than the session timeout.
 const QUIET_STEPS: usize = 20;
 const SUBSCRIPTIONS: [&[&str]; 3] = [&["a"], &["b"], &["a", "b"]];
 

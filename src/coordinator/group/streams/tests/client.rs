@@ -11,7 +11,7 @@ pub(super) struct Client {
     pub epoch: i32,
     /// The last assignment received.
     pub assigned: Tasks,
-    /// Also has the tasks that it has not finished revoking.
+    /// The tasks that it runs, including those that it has not finished revoking.
     pub owned: Tasks,
     /// The owned tasks that it is still starting, and does not report yet.
     pub starting: Tasks,

@@ -21,7 +21,7 @@ const RETENTION_MS: &str = "retention.ms";
 const SHORT_RETENTION: &str = "150";
 const NO_RETENTION: &str = "-1";
 const TOPIC_RESOURCE: i8 = 2;
-/// For ListOffsets and DeleteRecords.
+/// The value that means the high watermark in ListOffsets and DeleteRecords.
 const HIGH_WATERMARK: i64 = -1;
 const MAX_PARTITIONS: usize = 3;
 const BROKER_TIMEOUT_MS: i32 = REQUEST_TIMEOUT_MS as i32 / 2;

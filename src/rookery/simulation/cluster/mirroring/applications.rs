@@ -21,7 +21,7 @@ use std::rc::Rc;
 
 const IDEMPOTENT: &str = "idempotent";
 const TRANSACTIONAL: &str = "transactional";
-/// Also the id of its group.
+/// The consumer's name, and the id of its group.
 pub(super) const CONSUMER: &str = "consumer";
 /// Above the ids that the brokers allocate in a run.
 const FIRST_PRODUCER_ID: i64 = 1 << 30;

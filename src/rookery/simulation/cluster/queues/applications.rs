@@ -130,7 +130,7 @@ async fn straggle(client: &Client) {
     }
 }
 
-/// Also returns when the faults end.
+/// Waits until `holds` is true, or until the faults end.
 async fn wait_until(client: &Client, holds: impl Fn(&Shared) -> bool) {
     while client.stage() == Stage::Faults && !holds(&client.shared()) {
         client.sleep(5..10).await;

@@ -43,7 +43,7 @@ pub(super) struct Audit {
     points: BTreeMap<PointName, RestorePoint>,
     /// All objects of partitions, as of the last check.
     pub stored: BTreeSet<Object>,
-    /// Those of them that the sweep must delete once the present restore points have expired.
+    /// The stored objects that the sweep must delete once the present restore points have expired.
     pub unused: Vec<Object>,
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 const FETCH_VERSION: i16 = 12;
-/// No application uses this connection.
+/// A connection id that no application uses.
 const CONNECTION: u64 = u64::MAX;
 
 type Exchange = JoinHandle<Result<Bytes, String>>;

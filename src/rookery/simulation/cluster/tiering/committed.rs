@@ -48,7 +48,7 @@ pub(super) struct CommittedLog {
     id: TopicIdPartition,
     pub topic: String,
     pub is_compacted: bool,
-    /// By base offset, and never compacted.
+    /// The batches by base offset. This copy is never compacted.
     pub batches: BTreeMap<i64, Bytes>,
     /// The last pointer that was verified. Rolled-back metadata may have an older one.
     pub pointer: RemotePointer,

@@ -14,7 +14,7 @@ use rookery_testing::invariants::Value;
 
 /// The only member of a group. It is static, so joining fences its predecessor.
 pub(in crate::simulation::cluster) struct Member {
-    /// Also the instance id.
+    /// The group id, which is also the instance id.
     pub group: &'static str,
     pub id: SmolStr,
     pub generation: i32,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::simulation::cluster) enum Content {
     Plain(Value),
-    /// Of a transaction that the response does not list as aborted.
+    /// A record of a transaction that the response does not list as aborted.
     Transactional(Value),
     Aborted(Value),
     Marker,

@@ -166,7 +166,6 @@ impl Ledger {
         bail!("no .{extension} file in {} has the record", data.display())
     }
 
-    /// Starts a reassignment.
     pub fn reassign(&self, world: &World, replicas: &[i32]) -> Result<()> {
         let to = replicas.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
         retry_on_nodes(&world.free(), &world.stop, |via| {

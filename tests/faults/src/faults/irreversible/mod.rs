@@ -30,7 +30,7 @@ pub const GROUP: &str = "irreversible";
 const RECORD_BYTES: usize = 100;
 /// More locations than a block of the index and a sector hold together.
 const BLOCK_RECORDS: Offset = 170;
-/// For [`Ledger::account`], if every record must survive.
+/// The damaged range to pass to [`Ledger::account`] if every record must survive.
 pub const NO_DAMAGE: Range<Offset> = 0..0;
 const HOUR_NANOS: i64 = 3_600_000_000_000;
 /// Longer than the default `log.retention.check.interval.ms`.
