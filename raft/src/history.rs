@@ -14,7 +14,7 @@
 //!    trust. That constant is part of the format.
 
 use crate::ids::{DirectoryId, MetadataOffset, NodeId, TermId};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Decoder, Encoder, RecordError};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,7 @@ impl History {
 
     /// Whether this history includes `stamp`, and if not, whether it still can.
     pub fn ancestry(&self, stamp: Stamp) -> Ancestry {
-        if planted!(IgnoreStamps) {
+        if mutation!(IgnoreStamps) {
             return Ancestry::Contained;
         }
         let Some(head) = self.head else { return Ancestry::Ahead };

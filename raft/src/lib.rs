@@ -19,7 +19,7 @@
 //! | [`blocking_pool`] | how many threads a runtime keeps for blocking work |
 //! | [`control_runtime`] | the thread that runs the quorum in a server |
 //! | [`shell`] | quotes the names in suggested commands |
-//! | [`planted`] | mutations that tests switch on to check that the simulations detect them |
+//! | [`mutation`] | mutations that tests switch on to check that the simulations detect them |
 //!
 //! Each of `ids`, `record`, `history`, `image`, `delta`, `controller` and `quorum` imports only
 //! those before it. `mirror`, `schemas` and `tiering` have a part in several of these layers. Their
@@ -39,8 +39,8 @@ pub mod ids;
 pub mod image;
 pub mod limits;
 pub mod mirror;
+pub mod mutation;
 mod name_pattern;
-pub mod planted;
 pub mod quorum;
 pub mod record;
 pub mod schemas;

@@ -2,7 +2,7 @@
 
 use super::config::Config;
 use super::copies::Copies;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl Pass<'_> {
         let settings = &self.config.planner;
         let brokers = || receivers(candidate.from, candidate.to);
         let is_busy = |broker| self.copies.get(&broker).is_some_and(|count| *count >= settings.copies_per_broker);
-        if brokers().any(is_busy) && !planted!(UnlimitedCopies) {
+        if brokers().any(is_busy) && !mutation!(UnlimitedCopies) {
             return false;
         }
         // The last move may overdraw the budget; otherwise a large partition could never move.

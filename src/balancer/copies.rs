@@ -19,7 +19,7 @@ use super::config::Config;
 use super::history::History;
 use super::load::LoadTracker;
 use super::report::{Poll, Report};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::balancer_control::{MarkState, MoveMark, MoveReason};
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
@@ -134,7 +134,7 @@ impl Copies {
         let is_strained = |broker| reports.get(broker).is_some_and(|report: &Report| report.is_strained);
         let strained = self.running.values().filter(|running| running.brokers().any(is_strained));
         let mut slowed: BTreeSet<NodeId> = strained.flat_map(|running| running.behind.iter().copied()).collect();
-        let urgent = self.running.values().filter(|running| running.is_urgent && !planted!(SlowUrgentRepair));
+        let urgent = self.running.values().filter(|running| running.is_urgent && !mutation!(SlowUrgentRepair));
         for broker in urgent.flat_map(|running| &running.behind) {
             slowed.remove(broker);
             self.eighths.remove(broker);
@@ -143,7 +143,7 @@ impl Copies {
             *eighths += u64::from(!slowed.contains(broker));
             *eighths < FULL_RATE_EIGHTHS
         });
-        for broker in slowed.into_iter().filter(|_| !planted!(NoBackOff)) {
+        for broker in slowed.into_iter().filter(|_| !mutation!(NoBackOff)) {
             let eighths = self.eighths.entry(broker).or_insert(FULL_RATE_EIGHTHS);
             *eighths = (*eighths / 2).max(1);
             metrics::counter!("rookery_balancer_backoffs_total").increment(1);
@@ -168,7 +168,7 @@ impl Copies {
                 continue;
             }
             let MoveMark { reason, from, to, .. } = &running.mark;
-            let is_stuck = now >= running.progressed_at + timeout && !planted!(KeepStuckCopy);
+            let is_stuck = now >= running.progressed_at + timeout && !mutation!(KeepStuckCopy);
             let is_needless = *reason == MoveReason::Repair
                 && from.iter().all(|broker| to.contains(broker) || !history.is_down(*broker))
                 && !running.behind.is_empty()

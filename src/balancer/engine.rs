@@ -14,7 +14,7 @@ use super::load::LoadTracker;
 use super::planner::{self, Conditions, DiskLoad, Goal, Input, Move, Obstacle, Plan, Triggers, WhatIf};
 use super::report::{Poll, Report};
 use super::{Mode, State, Status};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::balancer_control::{
     BalancerCommand, BalancerResponse, MOVES_MAX, MarkState, MoveMark, MoveReason, ProposedMove, marks,
 };
@@ -116,7 +116,7 @@ impl Engine {
             self.admission.reset_spacing();
             self.replan_by(now);
         }
-        if self.history.update_brokers(&image, now) && !planted!(KeepPlanAfterBrokerChange) {
+        if self.history.update_brokers(&image, now) && !mutation!(KeepPlanAfterBrokerChange) {
             self.replan_by(now + self.config.short_interval());
         }
         if image.offset != self.image.offset {

@@ -3,7 +3,7 @@
 
 use super::config::Config;
 use super::planner::Conditions;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::{BrokerRegistration, MetadataImage, TopicsImage};
@@ -71,7 +71,7 @@ impl History {
     }
 
     pub fn conditions(&self, config: &Config, now: Duration) -> Conditions {
-        let delay = if planted!(HealWithoutDelay) { Duration::ZERO } else { config.heal_delay };
+        let delay = if mutation!(HealWithoutDelay) { Duration::ZERO } else { config.heal_delay };
         Conditions {
             dead: self.select(|broker| broker.down_since.is_some_and(|since| now >= since + delay)),
             maintenance: self.select(|broker| broker.in_maintenance),

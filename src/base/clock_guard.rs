@@ -20,7 +20,7 @@
 //! Waking a suspended machine counts as a jump.
 
 use crate::clock;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
@@ -122,14 +122,14 @@ impl ClockGuard {
             agree(confirmed, self.offset_of(clock::unix_ms()))
                 && self.offset_of(now_ms) <= confirmed.saturating_add_unsigned(TOLERANCE_MS)
         });
-        is_trusted || planted!(TrustOwnClock)
+        is_trusted || mutation!(TrustOwnClock)
     }
 
     /// `now_ms`, or the confirmed time if the clock has fallen behind it. Data that gets too early
     /// a timestamp would expire as soon as the clock is right again.
     pub fn not_behind(&self, now_ms: i64) -> i64 {
         let floor = self.0.floor.load(Ordering::Relaxed);
-        if floor == NO_FLOOR || planted!(TrustOwnClock) {
+        if floor == NO_FLOOR || mutation!(TrustOwnClock) {
             return now_ms;
         }
         let expected_ms = floor.saturating_add(self.monotonic_ms());

@@ -18,7 +18,7 @@
 //! | [`text`], [`encoding`] | escapes text from clients for terminals and logs; decodes text files |
 //! | [`untrusted_json`] | free-form JSON from the network, to a bounded depth |
 //! | [`varint`] | variable-length integers of stored formats |
-//! | [`mod@planted`] | mutations that the tests must catch |
+//! | [`mod@mutation`] | mutations that the tests must catch |
 
 pub mod backoff;
 pub mod buffer;
@@ -29,8 +29,8 @@ pub mod encoding;
 pub mod fairness;
 pub mod findings;
 pub mod memory;
+pub mod mutation;
 pub mod outgoing;
-pub mod planted;
 pub mod principal;
 pub mod quota;
 pub mod scheduling;

@@ -7,7 +7,7 @@
 //! the client if they are stale.
 
 use super::Broker;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::PartitionRegistration;
 
@@ -45,14 +45,14 @@ impl Advertising {
         // No other broker can take over a partition with one replica.
         let may_have_moved = partition.replicas.len() > 1 || self.connectivity == Connectivity::Deposed;
         let is_stale = self.is_isolated() && partition.leader == self.me && may_have_moved;
-        if is_stale && !planted!(AdvertiseStaleLeader) { NodeId::NONE } else { partition.leader }
+        if is_stale && !mutation!(AdvertiseStaleLeader) { NodeId::NONE } else { partition.leader }
     }
 
     /// Whether a Metadata response with these leaders lists this broker. One that may be the last
     /// running broker stays listed for the clients that it can still serve.
     pub fn lists_self(self, mut leaders: impl Iterator<Item = NodeId> + Clone) -> bool {
         match self.connectivity {
-            _ if planted!(ListIsolatedBroker) => true,
+            _ if mutation!(ListIsolatedBroker) => true,
             Connectivity::Connected => true,
             Connectivity::CutOff => leaders.clone().any(|id| id == self.me) || leaders.all(|id| id != NodeId::NONE),
             Connectivity::Deposed => false,

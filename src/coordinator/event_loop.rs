@@ -66,7 +66,7 @@ use super::{
 };
 use bytes::Bytes;
 use rookery_base::memory::{MemoryReservation, Pool};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -298,7 +298,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Sets whether the log is below min ISR.
     pub(crate) fn set_read_only(&mut self, now: Now, is_read_only: bool) {
-        if is_read_only && !planted!(CoordinateBelowMinIsr) {
+        if is_read_only && !mutation!(CoordinateBelowMinIsr) {
             self.read_only_since.get_or_insert(now.monotonic);
         } else if let Some(since) = self.read_only_since.take() {
             let grace = now.monotonic.saturating_sub(since).min(RETRY_GRACE_MAX);
@@ -372,7 +372,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
             if batch.0 > 0 && size > self.limits.batch_bytes_max.min(RECORD_BYTES_MAX) {
                 break;
             }
-            if unwritten.may_split || planted!(SplitEvent) {
+            if unwritten.may_split || mutation!(SplitEvent) {
                 batch = (count, size);
             }
         }
@@ -468,7 +468,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Responds once every record emitted so far is committed.
     fn defer(&mut self, now: Now, waiter: Waiter<S::Response>) {
-        if self.committed_sequence >= self.next_sequence || planted!(RespondBeforeCommit) {
+        if self.committed_sequence >= self.next_sequence || mutation!(RespondBeforeCommit) {
             return self.finish(waiter, Ok(()));
         }
         let deadline = now.monotonic + self.limits.write_timeout;

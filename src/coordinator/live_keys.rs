@@ -36,7 +36,7 @@ use super::batch::{BatchKind, LogBatch};
 use super::packed_map::PackedMap;
 use super::pending_writes::{PendingWrite, PendingWrites};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -208,8 +208,8 @@ impl LiveKeys {
             .records
             .iter()
             .any(|(offset, record)| self.pending.contains(&record.key) && self.is_live(&record.key, *offset));
-        let is_decided = !is_open || planted!(RewriteOpenTransaction);
-        is_decided && (!overrides_pending || planted!(CopyOverridesPendingOffset))
+        let is_decided = !is_open || mutation!(RewriteOpenTransaction);
+        is_decided && (!overrides_pending || mutation!(CopyOverridesPendingOffset))
     }
 
     /// How many of the log's first `batches` need not be kept for readers. A timestamp far in the

@@ -8,7 +8,7 @@
 //! - `by_producer` indexes exactly the entries of `by_key`; neither holds an empty collection.
 //! - `bytes` is the sum of the entries' sizes.
 
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::{allocation_bytes, map_entry_bytes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -77,7 +77,7 @@ impl<K: Ord + Clone, V> PendingWrites<K, V> {
             let write = writes.remove(index);
             self.bytes -= write.bytes;
             if commit {
-                let superseded = if planted!(LastMarkerWins) { 0 } else { index };
+                let superseded = if mutation!(LastMarkerWins) { 0 } else { index };
                 writes.drain(..superseded).for_each(|older| self.forget(&key, &older));
                 effective.push((key.clone(), write));
             }

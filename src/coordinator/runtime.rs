@@ -31,7 +31,7 @@ use super::{
 use parking_lot::Mutex;
 use partition_task::PartitionTask;
 use rookery_base::memory::Pool;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::Stalls;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::LeaderEpoch;
@@ -309,7 +309,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> CoordinatorRuntime<S, L> {
         let queue = self.queue(partition)?;
         // A shard gets this image before the command, so it accepts no import afterwards.
         let awaits_import = self.image.borrow().as_deref().is_some_and(S::awaits_import);
-        if awaits_import && !planted!(ServeGroupsBeforeImport) {
+        if awaits_import && !mutation!(ServeGroupsBeforeImport) {
             return Err(CoordinatorError::CoordinatorLoadInProgress);
         }
         self.enqueue(queue, command).await

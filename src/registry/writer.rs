@@ -23,7 +23,7 @@ use crate::service::Registry;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_base::fairness::{Slot, Slots, Tenant};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Work};
 use rookery_peer::message::refusal;
 use rookery_peer::rpc::Rpc;
@@ -175,7 +175,7 @@ async fn append(parts: &RegistryParts, route: Route, batch: Bytes) -> Result<i64
         leader_epoch: route.leader_epoch,
     };
     let appended = parts.replica(route)?.append_as_leader(batch, append_request).map_err(refusal)?;
-    if planted!(RegisterBeforeCommit) {
+    if mutation!(RegisterBeforeCommit) {
         return Ok(appended.info.first_offset);
     }
     let committed = timeout(WAIT_MAX, appended.acknowledged()).await;

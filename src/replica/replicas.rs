@@ -12,7 +12,7 @@ use super::follower::throttle::Throttle;
 use super::partition::Partition;
 use super::table::PartitionTable;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::balancer_control::running_move;
 use rookery_raft::controller::capped_topics::is_capped;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
@@ -96,7 +96,7 @@ impl LocalReplicas {
         !image.configs.table(StateTable::AutomaticMoves).is_empty()
             && self.is_being_added(&image, id)
             && running_move(&image, id).is_some()
-            && !planted!(UnthrottledMove)
+            && !mutation!(UnthrottledMove)
     }
 
     fn is_growth_copy(&self, image: &MetadataImage, id: TopicIdPartition) -> bool {

@@ -15,7 +15,7 @@
 
 use super::error::{AppendError, StorageError};
 use super::producer_state::ProducerUpdate;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::map_entry_bytes;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
@@ -177,15 +177,15 @@ impl GuardFences {
         let TransactionCheck::Data(Some(Verification { guard, coordinator_epoch, bumps_epoch })) = check else {
             return Err(InvalidTxnState(ENDED));
         };
-        let is_other_leader = guard.leader_epoch != leader_epoch && !planted!(GuardOutlivesLeaderEpoch);
+        let is_other_leader = guard.leader_epoch != leader_epoch && !mutation!(GuardOutlivesLeaderEpoch);
         let is_deposed =
-            coordinator_epoch < producers.coordinator_epoch(producer_id) && !planted!(TrustDeposedCoordinator);
+            coordinator_epoch < producers.coordinator_epoch(producer_id) && !mutation!(TrustDeposedCoordinator);
         if is_other_leader || is_deposed || guard.log_end < self.complete_from {
             return Err(StaleVerification);
         }
         let has_ended =
             |fence: &Fence| fence.marker_offset >= guard.log_end && fence.ended_epoch >= header.producer_epoch;
-        if self.by_producer.get(&producer_id).is_some_and(has_ended) && !planted!(GuardOutlivesMarker) {
+        if self.by_producer.get(&producer_id).is_some_and(has_ended) && !mutation!(GuardOutlivesMarker) {
             return Err(InvalidTxnState(ENDED));
         }
         // Each transaction has its own epoch, so even an unknown producer starts at sequence 0.
@@ -209,11 +209,11 @@ pub(super) fn check_marker(
     let is_late = check.marker_bumps_epoch()
         && epoch < i16::MAX
         && producers.entry(producer_id).is_some_and(|entry| entry.is_in_transaction(epoch));
-    if is_late && !planted!(LateMarkerEndsNextTransaction) {
+    if is_late && !mutation!(LateMarkerEndsNextTransaction) {
         return Err(AppendError::InvalidProducerEpoch { producer_id, epoch, current: epoch });
     }
     let current = producers.coordinator_epoch(producer_id);
-    if marker.coordinator_epoch < current && !planted!(AcceptMarkerOfOldCoordinator) {
+    if marker.coordinator_epoch < current && !mutation!(AcceptMarkerOfOldCoordinator) {
         return Err(AppendError::TransactionCoordinatorFenced { epoch: marker.coordinator_epoch, current });
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Mutation tests: a simulation or a unit test must catch each `planted!` mutation.
+//! Mutation tests: a simulation or a unit test must catch each bug that `mutation!` marks.
 //!
 //! Each crate with simulations has a `mutations.tsv`, and each mutation has a row in one of them.
 //! `scripts/sim` runs the rows with a seed, which `make test` leaves out.
@@ -24,8 +24,8 @@
 use super::invariants::Violation;
 use super::{every_seed, number};
 use parking_lot::Mutex;
-use rookery_base::planted;
-use rookery_raft::planted as raft;
+use rookery_base::mutation as broker;
+use rookery_raft::mutation as raft;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
@@ -40,28 +40,28 @@ const TRIES: u64 = 2_500;
 
 /// A mutation of the broker or of `rookery-raft`.
 #[derive(Clone, Copy)]
-enum Mistake {
-    Broker(planted::Mistake),
+enum AnyMutation {
+    Broker(broker::Mutation),
     Controller(raft::Mutation),
 }
 
-impl Mistake {
-    fn all() -> impl Iterator<Item = Mistake> {
-        let broker = planted::Mistake::ALL.iter().copied().map(Mistake::Broker);
-        broker.chain(raft::Mutation::ALL.iter().copied().map(Mistake::Controller))
+impl AnyMutation {
+    fn all() -> impl Iterator<Item = AnyMutation> {
+        let broker = broker::Mutation::ALL.iter().copied().map(AnyMutation::Broker);
+        broker.chain(raft::Mutation::ALL.iter().copied().map(AnyMutation::Controller))
     }
 
     fn name(self) -> String {
         match self {
-            Mistake::Broker(mistake) => format!("{mistake:?}"),
-            Mistake::Controller(mutation) => format!("{mutation:?}"),
+            AnyMutation::Broker(mutation) => format!("{mutation:?}"),
+            AnyMutation::Controller(mutation) => format!("{mutation:?}"),
         }
     }
 
-    fn plant(self) -> (Option<planted::Planted>, Option<raft::Planted>) {
+    fn plant(self) -> (Option<broker::Planted>, Option<raft::Planted>) {
         match self {
-            Mistake::Broker(mistake) => (Some(planted::plant(mistake)), None),
-            Mistake::Controller(mutation) => (None, Some(mutation.plant())),
+            AnyMutation::Broker(mutation) => (Some(broker::plant(mutation)), None),
+            AnyMutation::Controller(mutation) => (None, Some(mutation.plant())),
         }
     }
 }
@@ -69,14 +69,14 @@ impl Mistake {
 /// Enables the mutations that `ROOKERY_SIM_MUTATIONS` names, until the result is dropped.
 pub(super) fn plant_requested() -> impl Sized {
     let names = std::env::var("ROOKERY_SIM_MUTATIONS").unwrap_or_default();
-    let find = |name: &str| Mistake::all().find(|mistake| mistake.name() == name).expect("the mutation exists");
-    names.split_terminator(',').map(find).map(Mistake::plant).collect::<Vec<_>>()
+    let find = |name: &str| AnyMutation::all().find(|mutation| mutation.name() == name).expect("the mutation exists");
+    names.split_terminator(',').map(find).map(AnyMutation::plant).collect::<Vec<_>>()
 }
 
 /// A line of the table.
 #[derive(Clone, Debug)]
 struct Row {
-    mistakes: Vec<String>,
+    mutations: Vec<String>,
     simulation: String,
     simulate: Simulation,
     seed: Option<u64>,
@@ -95,10 +95,10 @@ fn rewritten(line: &str, (seed, invariant): (u64, &str)) -> String {
 impl Row {
     fn parse(line: &str, simulations: &[(&str, Simulation)]) -> Row {
         let cells: Vec<&str> = line.split('\t').collect();
-        let [mistakes, simulation, seed, caught_by, _] = cells[..] else { panic!("expected five columns: {line}") };
+        let [mutations, simulation, seed, caught_by, _] = cells[..] else { panic!("expected five columns: {line}") };
         let known = simulations.iter().find(|(name, _)| *name == simulation);
         Row {
-            mistakes: mistakes.split(' ').map(str::to_owned).collect(),
+            mutations: mutations.split(' ').map(str::to_owned).collect(),
             simulation: simulation.to_owned(),
             simulate: known.unwrap_or_else(|| panic!("unknown simulation: {line}")).1,
             seed: (seed != "-").then(|| seed.parse().expect("a seed is a number or `-`")),
@@ -108,8 +108,8 @@ impl Row {
 
     /// What catches the mutations at this seed, provided that it passes without them.
     fn breaks(&self, seed: u64) -> Option<&str> {
-        let named = Mistake::all().filter(|mistake| self.mistakes.contains(&mistake.name()));
-        let planted: Vec<_> = named.map(Mistake::plant).collect();
+        let named = AnyMutation::all().filter(|mutation| self.mutations.contains(&mutation.name()));
+        let planted: Vec<_> = named.map(AnyMutation::plant).collect();
         let broken = match self.run(seed) {
             Ok(result) => result.err()?.invariant,
             Err(panic) => {
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn the_tables_list_exactly_the_mutations_that_exist() {
         let listed: BTreeSet<String> = all_rows().iter().flat_map(|row| row[0].split(' ')).map(str::to_owned).collect();
-        let known: BTreeSet<String> = Mistake::all().map(Mistake::name).collect();
+        let known: BTreeSet<String> = AnyMutation::all().map(AnyMutation::name).collect();
         let differing: Vec<_> = listed.symmetric_difference(&known).collect();
         assert!(differing.is_empty(), "in no table, or no mutation: {differing:?}");
     }
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn only_the_expected_panic_is_a_catch() {
         let simulate: Simulation = |seed| {
-            assert!(seed == 0 && !planted::is(planted::Mistake::AckBeforeFsync), "a record was lost");
+            assert!(seed == 0 && !broker::is(broker::Mutation::AckBeforeFsync), "a record was lost");
             Ok(())
         };
         let catches = |caught_by: &str, seed| {

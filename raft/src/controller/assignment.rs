@@ -27,7 +27,7 @@
 //!   added again, while its earlier fetch requests may still be in flight.
 
 use crate::ids::{DirectoryId, NodeId};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{DirectoryList, PartitionRegistration, ReplicaList};
 
 /// The assignment of one partition.
@@ -96,7 +96,7 @@ impl Assignment {
         // Evidence: enough remaining replicas are in the ISR, so they have every committed record.
         // Damage that no read has found yet is not considered.
         let is_reached = in_sync >= needed.max(1) && self.adding.iter().all(|replica| isr.contains(replica));
-        (is_reached || planted!(MoveBeforeCaughtUp)).then(|| Self {
+        (is_reached || mutation!(MoveBeforeCaughtUp)).then(|| Self {
             directories: replicas.iter().map(|r| self.directory_of(*r)).collect(),
             replicas,
             adding: ReplicaList::new(),

@@ -9,7 +9,7 @@
 //! In a server, `log_election` overrides every choice from outside the ISR by comparing logs.
 
 use crate::ids::NodeId;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::ReplicaList;
 
 /// The kind of election.
@@ -94,7 +94,7 @@ impl Election {
         if let Some(winner) = first_of(elr) {
             return Winner::Elr(winner);
         }
-        if matches!(self, Election::Unclean | Election::Any) || planted!(ElectOutsideIsr) {
+        if matches!(self, Election::Unclean | Election::Any) || mutation!(ElectOutsideIsr) {
             let guessed = |least| last_known_elr.iter().copied().find(|r| replicas.contains(r) && suits(*r) >= least);
             let settled = replicas.iter().copied().filter(|r| !adding.contains(r)).collect();
             let guess = Suitability::ELECTABLE.into_iter().find_map(guessed).or_else(|| first_of(&settled));

@@ -25,7 +25,7 @@ use super::election::{Candidates, Election, Suitability, Winner};
 use crate::ids::{DirectoryId, LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use crate::image::config_def::UNCLEAN_LEADER_ELECTION_ENABLE;
 use crate::image::{ClusterImage, MetadataImage};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{LeaderRecoveryState, PartitionChange, PartitionRegistration, ReplicaList};
 
 /// The configs of a topic that its partitions' changes depend on.
@@ -176,7 +176,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// old fetch position for the ISR or the high watermark, so this bumps the leader epoch.
     #[must_use]
     pub(crate) fn log_failed(self, replica: NodeId) -> Self {
-        if planted!(GivenUpCanLead) {
+        if mutation!(GivenUpCanLead) {
             return self.log_lost(replica).bump_leader_epoch();
         }
         self.wiped(replica).directory(replica, DirectoryId::LOST).bump_leader_epoch()
@@ -239,7 +239,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         let leader = match winner {
             Winner::Isr(leader) => leader,
             Winner::Elr(leader) => {
-                if planted!(ElrWinnerJoinsOldIsr) {
+                if mutation!(ElrWinnerJoinsOldIsr) {
                     self.isr.push(leader);
                 } else {
                     self.isr = ReplicaList::from([leader]);
@@ -293,7 +293,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn elr_for(&self, holders: &ReplicaList) -> ReplicaList {
-        if self.isr.len() >= self.min_isr() && !planted!(ElrAboveMinIsr) {
+        if self.isr.len() >= self.min_isr() && !mutation!(ElrAboveMinIsr) {
             return ReplicaList::new();
         }
         holders.iter().copied().filter(|r| !self.isr.contains(r)).collect()
@@ -323,10 +323,10 @@ impl<'a> PartitionChangeBuilder<'a> {
     fn finish(self, leader: NodeId, elr: ReplicaList, last_known_elr: ReplicaList) -> Option<PartitionChange> {
         let old = self.old;
         let Assignment { replicas, directories, adding, removing } = self.assignment;
-        let is_removed = |replica: &NodeId| !replicas.contains(replica) && !planted!(RemovedReplicaIsBelieved);
+        let is_removed = |replica: &NodeId| !replicas.contains(replica) && !mutation!(RemovedReplicaIsBelieved);
         let bumps_leader_epoch = (self.bumps_leader_epoch || old.replicas.iter().any(is_removed)) && old.has_leader();
         let mut change = PartitionChange::new(self.topic_id, self.partition, old.partition_epoch.next());
-        if (leader != old.leader || bumps_leader_epoch) && !planted!(LeaderWithoutNewEpoch) {
+        if (leader != old.leader || bumps_leader_epoch) && !mutation!(LeaderWithoutNewEpoch) {
             change.leader_epoch = Some(old.leader_epoch.max(self.used_epoch).next());
         }
         change.leader = (leader != old.leader).then_some(leader);
@@ -411,7 +411,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "the old member stayed in the ISR")]
     fn an_elr_winner_that_joins_the_old_isr_is_caught() {
-        let _planted = crate::planted::Mutation::ElrWinnerJoinsOldIsr.plant();
+        let _planted = crate::mutation::Mutation::ElrWinnerJoinsOldIsr.plant();
         a_leader_from_the_elr_replaces_the_isr();
     }
 

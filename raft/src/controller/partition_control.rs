@@ -9,7 +9,7 @@ use super::{
 };
 use crate::ids::{BrokerEpoch, NodeId, TopicIdPartition, TopicPartition};
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{
     Cause, ConfigResource, ConfigResourceType, LeaderRecoveryState, MetadataRecord, PartitionChange,
     PartitionRegistration, ReplicaList,
@@ -68,7 +68,7 @@ impl PartitionControl<'_> {
         change: &IsrChange,
     ) -> Result<(), ControllerError> {
         let invalid = |why: &str| Err(ControllerError::InvalidRequest(why.to_owned()));
-        if change.leader_epoch < partition.leader_epoch && !planted!(SkipEpochsOfIsrChange) {
+        if change.leader_epoch < partition.leader_epoch && !mutation!(SkipEpochsOfIsrChange) {
             return Err(ControllerError::FencedLeaderEpoch);
         }
         if change.leader_epoch > partition.leader_epoch {
@@ -77,8 +77,8 @@ impl PartitionControl<'_> {
         if partition.leader != leader {
             return invalid("only the leader can change the ISR");
         }
-        let is_stale = change.partition_epoch != partition.partition_epoch && !planted!(SkipEpochsOfIsrChange);
-        if is_stale && !planted!(SkipPartitionEpochOfIsrChange) {
+        let is_stale = change.partition_epoch != partition.partition_epoch && !mutation!(SkipEpochsOfIsrChange);
+        if is_stale && !mutation!(SkipPartitionEpochOfIsrChange) {
             return Err(ControllerError::InvalidUpdateVersion);
         }
         if !change.isr.iter().any(|(replica, _)| *replica == leader) {
@@ -111,7 +111,7 @@ impl PartitionControl<'_> {
     ) -> Result<(), ControllerError> {
         let refuse = |why: &str| Err(ControllerError::IneligibleReplica(replica, why.to_owned()));
         let Some(broker) = image.cluster.broker(replica) else { return refuse("it is not registered") };
-        if epoch != BrokerEpoch::UNKNOWN && epoch != broker.epoch() && !planted!(SkipBrokerEpochOfMember) {
+        if epoch != BrokerEpoch::UNKNOWN && epoch != broker.epoch() && !mutation!(SkipBrokerEpochOfMember) {
             return refuse("its broker epoch does not match");
         }
         if epoch == BrokerEpoch::UNKNOWN && !partition.isr.contains(&replica) {
@@ -121,7 +121,7 @@ impl PartitionControl<'_> {
         // the ISR, that must not block other changes. Fenced and stopping brokers are in no ISR.
         if !partition.isr.contains(&replica)
             && self.cluster.suitability(image, partition, replica) < Suitability::LastResort
-            && !planted!(FencedBrokerJoinsIsr)
+            && !mutation!(FencedBrokerJoinsIsr)
         {
             return refuse("it is fenced or shutting down, or its data directory is offline, stalled or full");
         }

@@ -3,7 +3,7 @@
 
 use crate::history::History;
 use crate::ids::{BrokerEpoch, ClusterId, DirectoryId, MetadataOffset, NodeId};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{
     AuthorizerSettings, DeadLetterOwner, DirectoryState, Formation, LoginDemands, NodePolicy, PartitionRegistration,
     RegisterBroker, Voter,
@@ -116,7 +116,7 @@ impl ClusterImage {
         self.has_slow_disk(replica)
             && (!partition.is_reassigning() || partition.removing.contains(&replica))
             && (isr.iter().filter(|member| **member != replica).count() >= min_isr.max(2)
-                || planted!(ExcludeNeededSlowReplica))
+                || mutation!(ExcludeNeededSlowReplica))
     }
     /// How many brokers the cluster is meant to have: its registrations or its voters with the
     /// broker role, whichever are more. While a new cluster fills up, topics wait for that many.

@@ -47,7 +47,7 @@ use crate::controller::{
 };
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Finding, MAX_ENTRY_BYTES, Observation};
 use bytes::Bytes;
 use openraft::async_runtime::{Instant, Select3, Select4};
@@ -425,7 +425,7 @@ impl<Rt: AsyncRuntime> ControllerTask<Rt> {
 
     async fn write(&mut self, term: u64, batch: &Batch) -> Result<(), QuorumError> {
         if batch.records().is_empty() {
-            if planted!(AnswerWithoutLease) {
+            if mutation!(AnswerWithoutLease) {
                 return Ok(());
             }
             let lease = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await;

@@ -20,7 +20,7 @@ use super::state_machine::offset_of;
 use super::types::{LogEntry, LogIndexId};
 use crate::history::{Ancestry, History, Stamp};
 use crate::ids::{MetadataOffset, TermId};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Decoder, Encoder, term_started};
 use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
@@ -176,7 +176,7 @@ impl Lineage {
                     difference = difference.or(Some(first));
                 }
                 if a.term == b.term && difference.is_some() {
-                    return (difference, !planted!(SkipTermIdsOfTail));
+                    return (difference, !mutation!(SkipTermIdsOfTail));
                 }
             }
             let _ = if a.last <= b.last { own.next() } else { others.next() };

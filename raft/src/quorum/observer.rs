@@ -42,7 +42,7 @@ use crate::delta::{MetadataLoader, MetadataPublisher};
 use crate::history::Stamp;
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::{MetadataImage, read_snapshot};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{MetadataRecord, decode_records};
 use bytes::Bytes;
 use openraft::AsyncRuntime;
@@ -336,7 +336,7 @@ impl Task {
     }
 
     fn stamp(&self) -> Option<Stamp> {
-        self.loader.image().cluster.history().stamp().filter(|_| !planted!(FetchWithoutStamp))
+        self.loader.image().cluster.history().stamp().filter(|_| !mutation!(FetchWithoutStamp))
     }
 
     /// Records that the history of `peer` has forked from the image's, and returns the error.

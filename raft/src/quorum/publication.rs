@@ -11,7 +11,7 @@
 use super::lineage::continues;
 use crate::delta::{MetadataDelta, MetadataPublisher};
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ impl MetadataPublisher for Publication {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let publishers = self.publishers.lock();
         let last = self.image.borrow().clone();
-        let forks_from = |stamp| !continues(image.cluster.history(), stamp) && !planted!(SkipLineageCheck);
+        let forks_from = |stamp| !continues(image.cluster.history(), stamp) && !mutation!(SkipLineageCheck);
         if image.offset <= last.offset || last.cluster.history().stamp().is_some_and(forks_from) {
             return;
         }

@@ -41,7 +41,7 @@ use crate::delta::MetadataDelta;
 use crate::history::Stamp;
 use crate::ids::{BrokerEpoch, ClusterId, LeaderEpoch, MetadataOffset, NodeId, TermId};
 use crate::image::{BrokerRegistration, MetadataImage, SnapshotError, TopicImage, read_snapshot, write_snapshot};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{FeatureLevel, Formation, LeaderRecoveryState, PartitionRegistration, ReplicaList, Voter};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -263,7 +263,7 @@ impl Rewrite {
 /// source's epochs, which can exceed its leader epoch.
 fn highest_epoch(image: &MetadataImage) -> LeaderEpoch {
     let current = image.topics.partitions().map(|(_, partition)| partition.leader_epoch);
-    let pointers = image.remote_pointers().filter(|_| !planted!(RewriteIgnoresRemoteEpochs));
+    let pointers = image.remote_pointers().filter(|_| !mutation!(RewriteIgnoresRemoteEpochs));
     current.chain(pointers.map(|(_, pointer)| pointer.last_epoch)).fold(image.topics.epoch_floors.highest(), Ord::max)
 }
 

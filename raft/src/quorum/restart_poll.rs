@@ -28,7 +28,7 @@ use super::types::LogIndexId;
 use crate::history::History;
 use crate::ids::{DirectoryId, IncarnationId, MetadataOffset, NodeId, QuorumNodeId};
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -122,7 +122,7 @@ impl RestartPoll {
 
     pub(super) fn record(&mut self, voter: QuorumNodeId, position: VoterPosition, now: Instant) {
         let Some(report) = self.reports.get_mut(&voter).filter(|_| self.phase != Phase::Finished) else { return };
-        if report.replace((position, now)).is_none() && !planted!(PollIgnoresTerms) {
+        if report.replace((position, now)).is_none() && !mutation!(PollIgnoresTerms) {
             self.term = self.term.max(position.term);
         }
         let missing = self.missing().len();
@@ -174,7 +174,7 @@ impl RestartPoll {
     }
 
     pub(super) fn check_leader(&self, term: u64) -> Result<(), Objection> {
-        if self.phase == Phase::Polling && !planted!(VoteDuringPoll) {
+        if self.phase == Phase::Polling && !mutation!(VoteDuringPoll) {
             return Err(Objection::Polling);
         }
         if term < self.term { Err(Objection::Term(self.term)) } else { Ok(()) }
@@ -184,7 +184,7 @@ impl RestartPoll {
         // The candidate must have reached the adopted term before it began its own.
         self.check_leader(term.saturating_sub(1))?;
         let is_behind = !self.is_finished() && last < self.newest_log(now);
-        if is_behind && !planted!(PollIgnoresLogs) { Err(Objection::Log) } else { Ok(()) }
+        if is_behind && !mutation!(PollIgnoresLogs) { Err(Objection::Log) } else { Ok(()) }
     }
 
     fn is_overdue(&self, now: Instant) -> bool {

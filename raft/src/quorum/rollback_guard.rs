@@ -36,7 +36,7 @@ use crate::history::{Ancestry, Stamp};
 use crate::ids::QuorumNodeId;
 use crate::image::MetadataImage;
 use crate::limits::REPLICATION_BATCH_BYTES;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use futures_util::future::join_all;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Select2;
@@ -206,7 +206,7 @@ impl<Rt: AsyncRuntime> RollbackGuard<Rt> {
 
     fn relation(&self, other: Option<&Lineage>) -> Relation {
         match other {
-            _ if planted!(SkipLineageCheck) => Relation::Covers,
+            _ if mutation!(SkipLineageCheck) => Relation::Covers,
             Some(other) => self.lineage().relation(other),
             None if self.stamp().is_some() => Relation::Lags,
             None => Relation::Covers,

@@ -20,7 +20,7 @@ use crate::history::Stamp;
 use crate::ids::{ClusterId, DirectoryId, MetadataOffset, NodeId};
 use crate::image::{MetadataImage, supported_features};
 use crate::limits::{OBSERVED_ENTRY_BYTES_MAX, REPLICATION_BATCH_BYTES, SNAPSHOT_CHUNK_BYTES};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::encode_records;
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
@@ -106,7 +106,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         let me = self.peers.me;
         let any_directory = envelope.target.directory_id == DirectoryId::NONE;
         if envelope.target.node_id != me.node_id
-            || !(any_directory || envelope.target == me || planted!(WipedVoterVotes))
+            || !(any_directory || envelope.target == me || mutation!(WipedVoterVotes))
         {
             if envelope.target.node_id == me.node_id && envelope.cluster_id != ClusterId::NONE {
                 self.formation.claimed(envelope.cluster_id);

@@ -10,7 +10,7 @@ use super::ranking::Ranking;
 use super::shares::Shares;
 use super::triggers::{Imbalance, Imbalances, Side};
 use super::{Metric, Obstacle, Pause, Reason, Usage};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::{BTreeSet, BinaryHeap};
 
 /// A step for one metric can enable a step for another, so all metrics are repeated.
@@ -92,7 +92,7 @@ impl<'m, 'a> Balance<'m, 'a> {
     fn new(model: &'m mut Model<'a>) -> Self {
         let shares = Shares::new(model);
         let traffic: f64 = model.brokers.iter().map(|broker| broker.usage[Metric::LeaderTraffic] as f64).sum();
-        let is_idle = traffic < model.input.settings.traffic_floor.max(1) as f64 && !planted!(BalanceIdleCluster);
+        let is_idle = traffic < model.input.settings.traffic_floor.max(1) as f64 && !mutation!(BalanceIdleCluster);
         let is_new = |broker: usize| {
             (model.brokers[broker].usage[Metric::Replicas] as f64) < shares.of(broker, Metric::Replicas).fair / 2.0
         };
@@ -285,14 +285,14 @@ impl<'m, 'a> Balance<'m, 'a> {
         let margin = (weight / 2.0).min(start * 2.0).max(start / 4.0);
         let copied = shift[Metric::StoredBytes] as f64 / self.shares.of(from, Metric::StoredBytes).start;
         let is_worthwhile = lead >= margin && weight.min(lead) / source.start >= COPY_COST * copied;
-        (is_worthwhile || planted!(BalanceWithoutMargin))
+        (is_worthwhile || mutation!(BalanceWithoutMargin))
             && self.cost_change(from, metric, -weight) + self.cost_change(to, metric, weight) < 0.0
     }
 
     fn keeps_earlier_metrics(&self, metric: Metric, broker: usize, shift: Usage, sign: f64) -> bool {
         let mut earlier = Metric::ALL.into_iter().take_while(|earlier| *earlier < metric);
         earlier.all(|earlier| self.cost_change(broker, earlier, sign * shift[earlier] as f64) <= 0.0)
-            || planted!(BalanceBreaksEarlierGoal)
+            || mutation!(BalanceBreaksEarlierGoal)
     }
 
     fn cost_change(&self, broker: usize, metric: Metric, change: f64) -> f64 {

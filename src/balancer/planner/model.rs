@@ -3,7 +3,7 @@
 //! Brokers, racks and partitions are named by their index.
 
 use super::{BrokerChange, DiskLoad, Input, Metric, Move, Reason, Usage};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::balancer_control::is_opted_out;
 use rookery_raft::ids::{NodeId, TopicIdPartition, TopicPartition};
 use rookery_raft::image::{PartitionRegistration, TopicImage};
@@ -90,7 +90,7 @@ impl Broker {
         let incoming = self.incoming as f64 + bytes as f64;
         let fits = self.before[Metric::StoredBytes] as f64 + incoming <= part_of(disk, percent)
             && incoming + part_of(disk, DISK_MARGIN_PERCENT) <= disk.free_bytes as f64;
-        Some(fits || planted!(PlanIgnoresDiskSpace))
+        Some(fits || mutation!(PlanIgnoresDiskSpace))
     }
 }
 
@@ -138,7 +138,7 @@ impl<'a> Model<'a> {
             let id = TopicIdPartition { topic_id: topic.id, partition: index };
             let load = load.partitions.get(&id).copied().unwrap_or_default();
             let capped = |value: u64| value.min(LOAD_MAX) as i64;
-            let is_held = conditions.held.contains(&id) && !planted!(PlanMovesHeldPartition);
+            let is_held = conditions.held.contains(&id) && !mutation!(PlanMovesHeldPartition);
             let start = self.replicas.len();
             let mut partition = Partition {
                 topic,
@@ -190,7 +190,7 @@ impl<'a> Model<'a> {
 
     /// How many replicas of the partition, apart from the one at `slot`, are in `rack`.
     pub(super) fn neighbours(&self, partition: usize, slot: usize, rack: usize) -> usize {
-        if rack == NO_RACK || planted!(PlanIgnoresRacks) {
+        if rack == NO_RACK || mutation!(PlanIgnoresRacks) {
             return 0;
         }
         let others = self.replicas(partition).iter().enumerate().filter(|(other, _)| *other != slot);
@@ -298,7 +298,7 @@ fn brokers(input: Input<'_>) -> Vec<Broker> {
         let has_disk = registration.record.directories.iter().any(|directory| directory.state.is_usable());
         let is_up = registration.is_active() && has_disk && !dies;
         let in_maintenance = conditions.maintenance.contains(&id);
-        let is_cordoned = image.is_cordoned(id) && !planted!(PlanFillsCordonedBroker);
+        let is_cordoned = image.is_cordoned(id) && !mutation!(PlanFillsCordonedBroker);
         let broker = Broker {
             id,
             is_up,

@@ -5,7 +5,7 @@ use super::model::{Model, NO_RACK, Step};
 use super::ranking::Ranking;
 use super::shares::Shares;
 use super::{Blocker, Metric, Obstacle, Reason};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::balancer_control::running_move;
 use rookery_raft::ids::NodeId;
 use std::cmp::Reverse;
@@ -22,7 +22,7 @@ const CANDIDATES_PER_RACK: usize = 64;
 pub(super) fn outage(model: &Model<'_>) -> Option<Obstacle> {
     let down = model.brokers.iter().filter(|broker| broker.is_missed()).count();
     let brokers = down + model.brokers.iter().filter(|broker| broker.is_up).count();
-    (down * 3 > brokers && !planted!(PlanDuringOutage)).then_some(Obstacle::TooManyDown { down, brokers })
+    (down * 3 > brokers && !mutation!(PlanDuringOutage)).then_some(Obstacle::TooManyDown { down, brokers })
 }
 
 pub(super) fn run(model: &mut Model<'_>) -> Vec<Obstacle> {
@@ -88,7 +88,7 @@ impl Repair<'_, '_> {
         is_stuck
             && state.replicas.iter().any(|id| is_dead(id) && !state.adding.contains(id))
             && running_move(model.input.image, partition.id()).is_none()
-            && !planted!(ReassignmentBlocksHealing)
+            && !mutation!(ReassignmentBlocksHealing)
     }
 
     fn heal(&mut self, index: usize) -> Result<(), Blocker> {
@@ -229,7 +229,7 @@ impl Repair<'_, '_> {
     }
 
     fn has_min_isr(&self, partition: usize, in_sync: usize) -> bool {
-        in_sync >= self.model.partitions[partition].min_isr || planted!(PlanBelowMinIsr)
+        in_sync >= self.model.partitions[partition].min_isr || mutation!(PlanBelowMinIsr)
     }
 
     fn apply(&mut self, step: Step, reason: Reason) {

@@ -11,7 +11,7 @@
 //! | due, stuck | absent | it is within the start threshold, and a plan has no move for it |
 
 use super::{Metric, Plan, Settings};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Triggers {
     /// Records a plan that was made at `now`, on a monotonic clock.
     pub(crate) fn observe(&mut self, plan: &Plan, settings: &Settings, now: Duration) {
         let Imbalances { found, pursued } = &plan.imbalances;
-        let delay = if planted!(BalanceWithoutDelay) { Duration::ZERO } else { settings.imbalance_delay };
+        let delay = if mutation!(BalanceWithoutDelay) { Duration::ZERO } else { settings.imbalance_delay };
         let latest = now.saturating_add(delay);
         self.stuck = found.difference(pursued).copied().filter(|imbalance| self.is_due(*imbalance)).collect();
         self.now = now;

@@ -12,7 +12,7 @@
 
 use super::probe::ProbeOutcome;
 use crate::Connectivity;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::MetadataOffset;
 
 /// Longer than the 400 ms of silence after which the controller fences, so that clients find new
@@ -31,7 +31,7 @@ pub(super) struct IsolationDetector {
 
 impl IsolationDetector {
     pub fn on_contact(&mut self) {
-        if !planted!(IsolateWithoutQuorum) {
+        if !mutation!(IsolateWithoutQuorum) {
             self.silent_ticks = 0;
         }
     }
@@ -48,7 +48,7 @@ impl IsolationDetector {
     /// Counts one tick, and returns the state. `applied` is the offset of this broker's metadata.
     pub fn tick(&mut self, applied: MetadataOffset) -> Connectivity {
         self.silent_ticks = self.silent_ticks.saturating_add(1);
-        self.fenced_at.take_if(|offset| *offset <= applied || planted!(IgnoreReportedFencing));
+        self.fenced_at.take_if(|offset| *offset <= applied || mutation!(IgnoreReportedFencing));
         let state = if self.fenced_at.is_some() && self.is_overdue {
             Connectivity::Deposed
         } else if self.silent_ticks > SILENT_TICKS {

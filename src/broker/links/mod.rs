@@ -27,7 +27,7 @@ use followers::FollowerDetector;
 use futures_util::future::BoxFuture;
 use isolation::IsolationDetector;
 use probe::{ProbeOutcome, Prober};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_peer::PeerPool;
 use rookery_raft::control_runtime::until_tick;
 use rookery_raft::ids::NodeId;
@@ -139,12 +139,12 @@ impl LinkMonitor {
     }
 
     fn check_followers(&mut self, is_confirmed: bool) {
-        let may_remove = is_confirmed || planted!(ShrinkWhileUnconfirmed);
+        let may_remove = is_confirmed || mutation!(ShrinkWhileUnconfirmed);
         let silent = if may_remove { self.replicas.silent_followers(self.suspect_after) } else { Vec::new() };
         silent.iter().for_each(|node| self.prober.start(*node));
         let unreachable = self.followers.tick(&silent);
         metrics::gauge!("rookery_broker_unreachable_followers").set(unreachable.len() as f64);
-        if !unreachable.is_empty() && !planted!(KeepUnreachableFollower) {
+        if !unreachable.is_empty() && !mutation!(KeepUnreachableFollower) {
             self.replicas.drop_followers(&unreachable);
         }
         *self.broker.unreachable.lock() = unreachable;

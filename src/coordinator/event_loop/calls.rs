@@ -4,7 +4,7 @@
 use super::{EventLoop, Waiter};
 use crate::effects::{Completion, Effect};
 use crate::{CoordinatorError, CoordinatorShard, Now, ShardOutput};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use tokio::sync::oneshot;
 
 /// When a call's result may be returned.
@@ -96,7 +96,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     /// The effects that may start now. Their results go to [`complete`](Self::complete).
     pub(crate) fn take_effects(&mut self) -> Vec<Effect<S>> {
         let is_due = |sequence: u64| self.is_settled() && sequence <= self.committed_sequence;
-        let due = self.after_commit.partition_point(|(sequence, _)| is_due(*sequence) || planted!(EffectBeforeCommit));
+        let due = self.after_commit.partition_point(|(sequence, _)| is_due(*sequence) || mutation!(EffectBeforeCommit));
         let due = self.after_commit.drain(..due).map(|(_, effect)| effect);
         self.computations.drain(..).chain(due).collect()
     }

@@ -12,7 +12,7 @@ use super::types::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, PartitionErrors, STRING_BYTES_MAX,
 };
 use crate::{CoordinatorError, Now, Output, RequestId};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::record::FeatureLevel;
@@ -197,7 +197,7 @@ impl GroupShard {
             None => self.fetch_all(&fetch.group_id, stable),
         };
         let mut unstable = BTreeSet::new();
-        if fetch.require_stable && self.offsets.has_pending(&fetch.group_id) && !planted!(StableFetchIgnoresPending) {
+        if fetch.require_stable && self.offsets.has_pending(&fetch.group_id) && !mutation!(StableFetchIgnoresPending) {
             for topic in &mut topics {
                 for offset in &mut topic.partitions {
                     if self.offsets.is_pending(&fetch.group_id, &topic.name, offset.partition) {

@@ -31,7 +31,7 @@ use crate::event_loop::{DirectAppend, DirectAppendError, DirectWrite};
 use crate::replica_log::append_checked;
 use crate::{CoordinatorError, Now, ReplicaLog};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::Growth;
 use rookery_protocol::batch::TransactionMarker;
 use rookery_protocol::error::ErrorCode;
@@ -128,7 +128,7 @@ impl GroupShard {
         commit: TransactionalCommit,
     ) -> Result<(Option<Bytes>, PartitionErrors), ErrorCode> {
         let TransactionalCommit { producer_id, producer_epoch, api_version, client_host, offsets } = commit;
-        if !planted!(FencedMemberCommitsOffsets) {
+        if !mutation!(FencedMemberCommitsOffsets) {
             self.check_committer(&Committer { transactional: true, api_version, commit: &offsets })?;
         }
         self.check_fences(&offsets, &client_host)?;
@@ -192,7 +192,7 @@ impl GroupShard {
 
     /// Applies a marker, and returns the offsets that took effect.
     pub(super) fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<GroupChange> {
-        let changes = self.offsets.end_transaction(producer_id, commit || planted!(AbortCommitsOffsets));
+        let changes = self.offsets.end_transaction(producer_id, commit || mutation!(AbortCommitsOffsets));
         self.report_usage();
         changes
     }

@@ -11,7 +11,7 @@ use crate::batch::encode_batch;
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_raft::ids::TopicId;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -241,7 +241,7 @@ async fn a_write_times_out_while_the_coordinator_has_no_lease() {
 #[tokio::test(start_paused = true)]
 async fn below_min_isr_commits_fail_at_once_and_members_stay() {
     for is_mutated in [false, true] {
-        let _mutation = is_mutated.then(|| plant(Mistake::CoordinateBelowMinIsr));
+        let _mutation = is_mutated.then(|| plant(Mutation::CoordinateBelowMinIsr));
         let (log, runtime) = runtime(|_| {});
         log.lead(0, LeaderEpoch(1));
         runtime.elected(&log, 0, LeaderEpoch(1));

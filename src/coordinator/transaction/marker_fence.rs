@@ -15,7 +15,7 @@
 //! calls of that lower generation fail too, and are retried.
 
 use parking_lot::{Mutex, RwLock};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::topics::TRANSACTION_STATE_TOPIC;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use rookery_raft::image::MetadataImage;
@@ -87,7 +87,7 @@ impl MarkerFence {
         poll_fn(|context| {
             // Held during the poll, so that the check and the append are one step.
             let newest = newest.read();
-            if *newest > generation && !planted!(AcceptDelayedMarker) {
+            if *newest > generation && !mutation!(AcceptDelayedMarker) {
                 return Poll::Ready(None);
             }
             write.as_mut().poll(context).map(Some)

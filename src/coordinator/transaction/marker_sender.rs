@@ -5,7 +5,7 @@ use super::marker_fence::{Generations, coordinator_epoch};
 use super::marker_writer::MarkerWriter;
 use super::types::{Marker, Partitions};
 use futures_util::future::join_all;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::Broker;
 use rookery_peer::message::error_code;
@@ -99,7 +99,7 @@ impl MarkerSender {
         for (partition, error) in names.into_iter().zip(errors) {
             match error {
                 ErrorCode::None => {}
-                _ if planted!(MarkerNotRetried) => {}
+                _ if mutation!(MarkerNotRetried) => {}
                 // Epochs never fall, so no retry can succeed, and the id must not stay blocked.
                 ErrorCode::InvalidProducerEpoch => {
                     let producer_id = marker.producer.id;
@@ -129,7 +129,7 @@ impl MarkerSender {
         }
         let broker_epoch = self.broker.image().cluster.broker(local_id)?.epoch();
         let call = self.generations.begin(broker_epoch, leader);
-        let marker = if planted!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
+        let marker = if mutation!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
         let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec(), shard };
         let response = MARKER.call(&self.pool, leader, &request, CALL_TIMEOUT).await;
         if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {

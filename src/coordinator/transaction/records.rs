@@ -5,7 +5,7 @@
 use super::types::{Producer, TransactionMetadata, TransactionState, TransactionVersion};
 use crate::{CoordinatorRecord, DecodeError};
 use bytes::{Buf, Bytes};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::codec::{Decoder, Encoder};
 use rookery_protocol::messages::Message;
 use rookery_protocol::messages::data::transaction_log_value::PartitionsSchema;
@@ -51,7 +51,7 @@ fn encode_value(metadata: &TransactionMetadata) -> Bytes {
         transaction_last_update_timestamp_ms: metadata.update_unix_ms,
         transaction_start_timestamp_ms: metadata.start_unix_ms,
         previous_producer_id: metadata.previous_producer_id.unwrap_or(-1),
-        next_producer_id: if planted!(ForgetNextProducerId) { -1 } else { metadata.next_producer_id.unwrap_or(-1) },
+        next_producer_id: if mutation!(ForgetNextProducerId) { -1 } else { metadata.next_producer_id.unwrap_or(-1) },
         // Kafka also stores 0 for every client of the old protocol.
         client_transaction_version: if metadata.version == TransactionVersion::V2 { 2 } else { 0 },
         ..Default::default()

@@ -19,7 +19,7 @@ use super::types::{
 use crate::{CoordinatorRecord, CoordinatorShard, DecodeError, Effects, LiveKeys, Now, RequestId, ShardOutput, Timers};
 use expiry::Expiry;
 use futures_util::future::BoxFuture;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::{
     Growth, Holder, StateAccount, StateBudget, StateUsage, allocation_bytes, map_entry_bytes, shared_text_bytes,
 };
@@ -165,7 +165,7 @@ impl TransactionShard {
             }
             Operation::End { version: TransactionVersion::V1, connection, retries, .. }
                 if (is_replaced(connection) || (retries && precedes_load(connection)))
-                    && !planted!(AcceptDelayedEndTxn) =>
+                    && !mutation!(AcceptDelayedEndTxn) =>
             {
                 Err(Refusal::ReplacedConnection)
             }
@@ -202,7 +202,7 @@ impl TransactionShard {
             self.timers.cancel(&id);
             let marker = Marker {
                 producer: metadata.producer,
-                commit: metadata.state == PrepareCommit && !planted!(CommitWritesAbortMarkers),
+                commit: metadata.state == PrepareCommit && !mutation!(CommitWritesAbortMarkers),
                 coordinator_epoch: out.coordinator_epoch(),
                 version: metadata.version,
             };
@@ -325,14 +325,14 @@ impl CoordinatorShard for TransactionShard {
         self.fence_before_hole(now, out);
         for id in self.running.keys().cloned().collect::<Vec<_>>() {
             let metadata = self.running[&id].metadata.clone();
-            if !planted!(ForgetLoadedTransactions) {
+            if !mutation!(ForgetLoadedTransactions) {
                 self.enter_state(now, &id, &metadata, out);
             }
             if metadata.state == Ongoing {
                 self.loaded_open.insert(id.clone());
             }
             // Invariant 2: markers follow a Prepare that was committed in this coordinator epoch.
-            if metadata.state.is_prepared() && !planted!(TrustLoadedPrepare) {
+            if metadata.state.is_prepared() && !mutation!(TrustLoadedPrepare) {
                 out.write(TransactionChange { id, value: Some(metadata) });
                 out.allow_split();
             }
@@ -341,7 +341,9 @@ impl CoordinatorShard for TransactionShard {
 
     fn handle(&mut self, now: Now, request_id: RequestId, request: TransactionRequest, out: &mut Out) {
         match self.execute(now, &request, out).transpose() {
-            Some(response) if planted!(ConfirmUncommittedTransactionState) => out.respond_written(request_id, response),
+            Some(response) if mutation!(ConfirmUncommittedTransactionState) => {
+                out.respond_written(request_id, response)
+            }
             Some(response) => out.respond_stable(request_id, response),
             None => self.park(now, request_id, request, out),
         }
@@ -361,7 +363,7 @@ impl CoordinatorShard for TransactionShard {
             }
         }
         while let Some(id) = self.timers.pop_due(now.monotonic) {
-            let Some(open) = self.get(&id).filter(|_| !planted!(IgnoreTransactionTimeout)) else { continue };
+            let Some(open) = self.get(&id).filter(|_| !mutation!(IgnoreTransactionTimeout)) else { continue };
             tracing::info!(transactional_id = ?id, timeout_ms = open.timeout_ms, "transaction timed out; aborting");
             count_forced_abort("timeout");
             self.transition(now, &id, open.aborted(), out);

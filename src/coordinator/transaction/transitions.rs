@@ -5,7 +5,7 @@ use super::types::TransactionVersion::{self, V1, V2};
 use super::types::{
     EPOCH_MAX, Operation, PARTITIONS_MAX, Partitions, Producer, Refusal, TransactionMetadata, TransactionRequest,
 };
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::controller::PRODUCER_ID_MIN;
 use rookery_raft::ids::TopicPartition;
@@ -79,7 +79,7 @@ impl TransactionMetadata {
 
     /// The coordinator's own abort. It may exhaust the epoch; the next request then rotates the id.
     pub(super) fn aborted(&self) -> Self {
-        if planted!(AbortWithoutEpochBump) {
+        if mutation!(AbortWithoutEpochBump) {
             return self.prepared(false);
         }
         self.prepared(false).bumped()
@@ -91,9 +91,9 @@ impl TransactionMetadata {
         let producer = Producer { epoch: i16::MAX, ..self.producer };
         match (self.state, self.version) {
             (PrepareCommit, V2) => kept,
-            (PrepareCommit, V1) if planted!(CommitBeforeHole) => self.clone(),
+            (PrepareCommit, V1) if mutation!(CommitBeforeHole) => self.clone(),
             (Ongoing | PrepareCommit | PrepareAbort, _) => Self { producer, state: PrepareAbort, version: V2, ..kept },
-            _ if planted!(TrustIdleBeforeHole) => self.clone(),
+            _ if mutation!(TrustIdleBeforeHole) => self.clone(),
             _ => Self { producer, ..kept },
         }
     }
@@ -187,7 +187,7 @@ impl TransactionMetadata {
 
     fn verify(&self, producer: Producer, partitions: &[TopicPartition]) -> Result<Step, Refusal> {
         self.check_current(producer)?;
-        if self.state.is_prepared() && !planted!(VerifyPreparedTransaction) {
+        if self.state.is_prepared() && !mutation!(VerifyPreparedTransaction) {
             return Err(ErrorCode::ConcurrentTransactions.into());
         }
         let missing = partitions.iter().filter(|partition| !self.partitions.contains(partition)).cloned().collect();
@@ -208,7 +208,7 @@ impl TransactionMetadata {
             Ok(Step::Write(self.prepared(commit)))
         } else if self.state.commits() != Some(commit) {
             Err(ErrorCode::InvalidTxnState.into())
-        } else if planted!(ConfirmEndTxnWithoutWrite) {
+        } else if mutation!(ConfirmEndTxnWithoutWrite) {
             Ok(Step::Respond { producer, missing: BTreeSet::new() })
         } else {
             Ok(Step::Write(self.clone()))
@@ -231,7 +231,7 @@ impl TransactionMetadata {
                 // but not from INVALID_TXN_STATE (KAFKA-20785).
                 return Err(if commit { ErrorCode::ProducerFenced } else { ErrorCode::InvalidTxnState }.into());
             }
-            let is_exhausted = self.producer.epoch > EPOCH_MAX && !planted!(ReturnExhaustedEpoch);
+            let is_exhausted = self.producer.epoch > EPOCH_MAX && !mutation!(ReturnExhaustedEpoch);
             let producer = if is_exhausted { fresh? } else { self.producer };
             return Ok(Step::Write(Self { producer, ..self.clone() }));
         }

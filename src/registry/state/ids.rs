@@ -27,7 +27,7 @@ use crate::change::Conditions;
 use crate::error::{Code, Result, quoted};
 use crate::records::{Marker, Pin};
 use crate::subject::Subject;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -153,7 +153,7 @@ impl Ids {
     /// The highest id in the log, or 0.
     pub(super) fn highest(&self, context: &str) -> i32 {
         let mut entries = self.contexts.get(context).into_iter().flat_map(|context| &context.entries);
-        let forgets = planted!(ForgetHighestSchemaId);
+        let forgets = mutation!(ForgetHighestSchemaId);
         entries.rfind(|(_, entry)| !(forgets && entry.schemas.is_empty())).map_or(0, |(id, _)| *id)
     }
 
@@ -187,7 +187,7 @@ impl Ids {
         };
         let seconds = (now_ms.saturating_sub(since_ms) / 1000).clamp(0, SKIPPED_SECONDS_MAX) as i32;
         let gap = if same_epoch.is_some() { RESTART_GAP } else { SKIPPED_IDS };
-        let skip = if planted!(ReuseLostSchemaIds) { 0 } else { gap + seconds };
+        let skip = if mutation!(ReuseLostSchemaIds) { 0 } else { gap + seconds };
 
         let listed = previous.into_iter().flat_map(|marker| marker.highest.keys().map(String::as_str));
         let names = self.contexts.keys().map(|name| &**name).chain(listed);

@@ -50,7 +50,7 @@ use super::readers::{ChangeCount, Wakeups, Watch};
 use crate::named_topic::{NamedPartition, NamedTopic};
 use crate::partition::consumer_read::IsolationLevel;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::principal::Principal;
 use rookery_base::state_budget::Holder;
 use rookery_protocol::error::ErrorCode;
@@ -411,7 +411,7 @@ impl FetchSessionCache {
         if slot.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if slot.uses_topic_ids != uses_topic_ids && !planted!(SessionSwitchesToTopicIds) {
+        if slot.uses_topic_ids != uses_topic_ids && !mutation!(SessionSwitchesToTopicIds) {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         slot.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };

@@ -11,7 +11,7 @@ use crate::{
     TierBoundary,
 };
 use bytes::Bytes;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
 use rookery_remote::testing::FaultyBucket;
@@ -91,7 +91,7 @@ async fn a_fetch_returns_when_its_download_ends_whatever_its_wait() {
 #[test]
 #[should_panic(expected = "batches come with their aborts")]
 fn a_remote_read_without_its_aborts_is_caught() {
-    let _planted = plant(Mistake::RemoteReadOmitsAborts);
+    let _planted = plant(Mutation::RemoteReadOmitsAborts);
     a_fetch_returns_when_its_download_ends_whatever_its_wait();
 }
 

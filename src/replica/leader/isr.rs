@@ -14,7 +14,7 @@
 //! that the controller could elect from the ISR (KIP-497; Vanlightly's "replication quorum superset
 //! property").
 
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
 use std::collections::BTreeSet;
 
@@ -64,8 +64,8 @@ impl IsrState {
     /// Whether the high watermark must wait for this replica.
     pub fn in_maximal(&self, node: NodeId) -> bool {
         match self {
-            Self::PendingExpand { adding, .. } if *adding == node => !planted!(IgnoreProposedMember),
-            Self::PendingShrink { removing, .. } if removing.contains(&node) => !planted!(IgnoreLeavingMember),
+            Self::PendingExpand { adding, .. } if *adding == node => !mutation!(IgnoreProposedMember),
+            Self::PendingShrink { removing, .. } if removing.contains(&node) => !mutation!(IgnoreLeavingMember),
             _ => self.committed().contains(&node),
         }
     }

@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::replicas::Replicas;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Stalls, Work};
 use rookery_raft::controller::{AlterPartitionRequest, ControllerError, IsrChange};
 use rookery_raft::ids::{BrokerEpoch, NodeId, TopicIdPartition};
@@ -159,7 +159,7 @@ pub(crate) enum Consequence {
 pub(crate) fn consequence(error: &ControllerError) -> Consequence {
     use ControllerError::*;
     match error {
-        InvalidUpdateVersion | FencedLeaderEpoch if planted!(TakeBackStaleProposal) => Consequence::RollBack,
+        InvalidUpdateVersion | FencedLeaderEpoch if mutation!(TakeBackStaleProposal) => Consequence::RollBack,
         InvalidUpdateVersion
         | FencedLeaderEpoch
         | StaleBrokerEpoch { .. }

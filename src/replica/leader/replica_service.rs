@@ -29,7 +29,7 @@ use crate::partition::horizon::FollowerLog;
 use crate::partition::leader_ops::FollowerRead;
 use crate::partition::{Partition, Role};
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::scheduling;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicIdPartition};
@@ -88,7 +88,7 @@ impl FollowerSessions {
 
     /// Makes `broker` open a new session, in which it reports all its positions.
     pub fn close(&self, broker: NodeId) {
-        if !planted!(KeepSessionOfDroppedFollower)
+        if !mutation!(KeepSessionOfDroppedFollower)
             && let Some(slot) = self.0.lock().remove(&broker)
         {
             slot.wake.notify_one();

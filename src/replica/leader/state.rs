@@ -44,7 +44,7 @@
 
 use super::high_watermark::{HighWatermark, synced_by_all};
 use super::isr::IsrState;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 use rookery_storage::LogOffsets;
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,7 +159,7 @@ impl FollowerReplica {
                 self.last_caught_up = None;
             }
             self.broker_epoch = epoch;
-            if !planted!(CountEarlierLifeOfFollower) {
+            if !mutation!(CountEarlierLifeOfFollower) {
                 self.fetched = None;
                 self.log_start = -1;
             }
@@ -167,7 +167,7 @@ impl FollowerReplica {
             self.last_round = None;
             self.clean_offset = 0;
         }
-        epoch == self.broker_epoch || planted!(CountEarlierLifeOfFollower)
+        epoch == self.broker_epoch || mutation!(CountEarlierLifeOfFollower)
     }
 
     /// Updates `last_caught_up` from the follower's synced offset and the leader's log end. If the
@@ -396,7 +396,7 @@ impl LeaderState {
     pub fn follower_fetched(&mut self, from: NodeId, fetch_offset: i64, synced: i64, log_end: i64, now: Duration) {
         let is_needed = self.needs(from);
         let Some(follower) = self.followers.get_mut(&from) else { return };
-        let synced = if planted!(CountUnsynced) { fetch_offset } else { synced.min(fetch_offset) };
+        let synced = if mutation!(CountUnsynced) { fetch_offset } else { synced.min(fetch_offset) };
         follower.update_caught_up(synced, log_end, now, is_needed);
         follower.fetched = Some(FollowerPosition { matched: fetch_offset, synced, at: now });
     }
@@ -460,7 +460,7 @@ impl LeaderState {
 
     /// Moves the high watermark as far as the rules allow; `true` when it moved.
     pub fn advance(&self, high_watermark: &mut HighWatermark, own_synced: i64, log_end: i64, now: Duration) -> bool {
-        let under_min = self.is_under_min_isr() && !planted!(HighWatermarkBelowMinIsr);
+        let under_min = self.is_under_min_isr() && !mutation!(HighWatermarkBelowMinIsr);
         if under_min || !self.isr.committed().contains(&self.node) {
             return false;
         }
@@ -492,7 +492,7 @@ impl LeaderState {
         }
         let candidates = self.joining(high_watermark, log_end, now).filter_map(|(id, follower)| {
             let has_deleted = self.confirmed_log_start.is_none_or(|start| follower.log_start >= start);
-            (has_deleted || planted!(RejoinBeforeLogStart)).then_some((*id, follower.broker_epoch))
+            (has_deleted || mutation!(RejoinBeforeLogStart)).then_some((*id, follower.broker_epoch))
         });
         let (adding, broker_epoch) = candidates.min_by_key(|(id, _)| (Some(*id) <= self.last_refused, *id))?;
         self.isr = IsrState::PendingExpand { isr: self.isr.committed().clone(), adding, broker_epoch };
@@ -509,9 +509,9 @@ impl LeaderState {
         let floor = high_watermark.offset().max(self.epoch_start_offset);
         self.followers.iter().filter(move |(id, follower)| {
             let in_sync =
-                follower.fetched.is_some_and(|fetched| fetched.synced >= floor || planted!(ExpandBeforeCaughtUp));
+                follower.fetched.is_some_and(|fetched| fetched.synced >= floor || mutation!(ExpandBeforeCaughtUp));
             // Below min ISR the high watermark stops, so even a hung follower stays level with it.
-            let stays = follower.is_caught_up(log_end, now, self.lag_max) || planted!(ExpandBeforeCaughtUp);
+            let stays = follower.is_caught_up(log_end, now, self.lag_max) || mutation!(ExpandBeforeCaughtUp);
             in_sync && stays && follower.is_eligible() && !self.isr.committed().contains(id)
         })
     }
@@ -567,7 +567,7 @@ impl LeaderState {
             // Every retry names the incarnation that caught up, even if the broker has
             // re-registered.
             (IsrState::PendingExpand { adding, broker_epoch, .. }, _)
-                if adding == id && !planted!(ProposeLaterLife) =>
+                if adding == id && !mutation!(ProposeLaterLife) =>
             {
                 *broker_epoch
             }

@@ -11,7 +11,7 @@
 //!    records has survived a pass that mapped all later records of the prefix.
 //! 3. It counts only while the log's [`LogVersion`] is unchanged.
 
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::partition_log::version::LogVersion;
 use rookery_storage::{CleanerPass, PartitionLog};
@@ -43,7 +43,7 @@ impl CleanPrefix {
     }
 
     pub fn skip_in(&self, pass: &mut CleanerPass) {
-        let limit = if planted!(InheritBeyondSource) { i64::MAX } else { self.source_clean_offset };
+        let limit = if mutation!(InheritBeyondSource) { i64::MAX } else { self.source_clean_offset };
         pass.skip_clean_prefix(self.copied_end.min(limit), self.version);
     }
 }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
     use crate::partition::Partition;
     use crate::testing::*;
-    use rookery_base::planted::{Mistake, plant};
+    use rookery_base::mutation::{Mutation, plant};
     use rookery_protocol::batch::RecordBatchBuilder;
     use rookery_protocol::compression::DecompressionLimits;
     use rookery_storage::CompactionState;
@@ -111,7 +111,7 @@ mod tests {
         };
         assert_eq!(cleaned_after(continued), 1);
         assert_eq!(cleaned_after(truncated), 1);
-        let _planted = plant(Mistake::InheritAfterChange);
+        let _planted = plant(Mutation::InheritAfterChange);
         assert_eq!(cleaned_after(truncated), 3);
     }
 }

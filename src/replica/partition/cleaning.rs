@@ -5,7 +5,7 @@ use super::{Partition, Role};
 use crate::error::ReplicaError;
 use crate::message::RUN_BYTES_MAX;
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{
@@ -74,7 +74,7 @@ impl Partition {
     }
 
     fn cleaner_bounds(&self, log: &PartitionLog) -> CleanerBounds {
-        let high_watermark = if planted!(CleanUncommitted) { log.offsets().synced_end } else { self.high_watermark() };
+        let high_watermark = if mutation!(CleanUncommitted) { log.offsets().synced_end } else { self.high_watermark() };
         let high_watermark = high_watermark.min(self.cleaner_limit(log));
         CleanerBounds { high_watermark, last_stable_offset: log.last_stable_offset(high_watermark) }
     }

@@ -23,7 +23,7 @@ use crate::consumer::readers::ChangeCount;
 use crate::error::ReplicaError;
 use crate::message::DivergingEpoch;
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::HEADER_BYTES;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_raft::image::MetadataImage;
@@ -71,7 +71,7 @@ impl IsolationLevel {
     pub fn upper_bound(self, high_watermark: i64, last_stable_offset: i64) -> i64 {
         match self {
             Self::ReadUncommitted => high_watermark,
-            Self::ReadCommitted if planted!(ReadCommittedToHighWatermark) => high_watermark,
+            Self::ReadCommitted if mutation!(ReadCommittedToHighWatermark) => high_watermark,
             Self::ReadCommitted => last_stable_offset,
         }
     }
@@ -298,7 +298,7 @@ impl Partition {
         let offsets = log.offsets();
         let high_watermark = limited(self.high_watermark(), read_limit, offsets.log_start);
         let high_watermark =
-            if as_follower && planted!(FollowerServesLogEnd) { offsets.log_end } else { high_watermark };
+            if as_follower && mutation!(FollowerServesLogEnd) { offsets.log_end } else { high_watermark };
         let position = OffsetAndEpoch { offset: fetch.offset, epoch: LeaderEpoch(fetch.last_fetched_epoch) };
         let epoch_end = self.consumer_epoch_end(&log, leader_epoch, position.epoch);
         let read = ConsumerRead {
@@ -382,6 +382,6 @@ impl Partition {
     fn is_still_visible(&self, read: &IsolatedRead) -> bool {
         let high_watermark = self.high_watermark();
         let upper_bound = read.isolation.upper_bound(high_watermark, self.log().last_stable_offset(high_watermark));
-        read.upper_bound() <= upper_bound || planted!(FollowerServesLogEnd)
+        read.upper_bound() <= upper_bound || mutation!(FollowerServesLogEnd)
     }
 }

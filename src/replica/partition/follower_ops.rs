@@ -28,7 +28,7 @@ use crate::follower::fetcher::FetchPosition;
 use crate::message::DivergingEpoch;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_storage::{CopiedTimes, OffsetAndEpoch, PartitionLog, StorageError};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Partition {
         high_watermark: i64,
     ) -> Result<FetchPosition, ReplicaError> {
         let role = self.follows(leader_epoch)?;
-        let mut expected = if planted!(AppendBeyondLogEnd) { role.log.end() } else { expected_end };
+        let mut expected = if mutation!(AppendBeyondLogEnd) { role.log.end() } else { expected_end };
         let now_ms = self.context.clock.wall_ms();
         for batch in batches {
             expected = role.log.append_as_follower(batch.clone(), expected, now_ms)?;
@@ -126,11 +126,11 @@ impl Partition {
         diverging: DivergingEpoch,
     ) -> Result<FetchPosition, ReplicaError> {
         let role = self.follows(leader_epoch)?;
-        if planted!(SkipTruncation) {
+        if mutation!(SkipTruncation) {
             // Keep the old tail, and omit the epoch to evade the leader's divergence check.
             return Ok(FetchPosition { last_epoch: LeaderEpoch::NONE, ..position(&role.log) });
         }
-        let expected_end = if planted!(CutMovedEnd) { role.log.end() } else { expected_end };
+        let expected_end = if mutation!(CutMovedEnd) { role.log.end() } else { expected_end };
         let here = role.log.end_offset_for_epoch(diverging.epoch).map_or(expected_end.offset, |here| here.end_offset);
         let end = here.min(diverging.end_offset);
         let high_watermark = self.high_watermark();
@@ -158,7 +158,7 @@ impl Partition {
     ) -> Result<FetchPosition, ReplicaError> {
         let _truncation = self.truncation.lock();
         let role = self.follows(leader_epoch)?;
-        let expected_end = if planted!(CutMovedEnd) { role.log.end() } else { expected_end };
+        let expected_end = if mutation!(CutMovedEnd) { role.log.end() } else { expected_end };
         let offsets = role.log.offsets();
         // A log without an epoch has no records either: it consists of a gap that compaction left.
         let empty = offsets.log_start == offsets.log_end || expected_end.epoch == LeaderEpoch::NONE;

@@ -12,7 +12,7 @@
 
 use super::{Partition, Role, RoleState, check_epoch};
 use crate::error::ReplicaError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::LeaderEpoch;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl Partition {
         now: Duration,
     ) -> Result<(), ReplicaError> {
         check_epoch(role, current_leader_epoch)?;
-        let is_current = (role.is_in_isr || planted!(ServeOutsideIsr)) && self.context.has_lease(now);
+        let is_current = (role.is_in_isr || mutation!(ServeOutsideIsr)) && self.context.has_lease(now);
         if !matches!(role.role, Role::Follower(_)) || !is_current || !self.replication.lock().matches_leader {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
@@ -46,6 +46,6 @@ impl Partition {
         let until = self.consumed_until.0.load(Ordering::Relaxed);
         until > 0
             && (self.context.clock.now().as_secs() < until || self.readers.watching() > 0)
-            && !planted!(DelayHighWatermarkOfFollower)
+            && !mutation!(DelayHighWatermarkOfFollower)
     }
 }

@@ -27,7 +27,7 @@
 
 use super::{Partition, Role, RoleState};
 use crate::error::ReplicaError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_raft::image::MetadataImage;
 use rookery_storage::saved_tails::format::TailHeader;
@@ -78,7 +78,7 @@ impl Partition {
         if image.topics.unclean_epoch(self.id) > Some(role.leader_epoch) {
             return Err(ReplicaError::NotLeaderOrFollower);
         }
-        if is_committed && !is_loss_accepted(&image, log, high_watermark) && !planted!(TruncateCommitted) {
+        if is_committed && !is_loss_accepted(&image, log, high_watermark) && !mutation!(TruncateCommitted) {
             if held_from != Some(from) {
                 log.hold(from, high_watermark)?;
             }
@@ -87,7 +87,7 @@ impl Partition {
             return Err(ReplicaError::RemovalDeferred);
         }
         let header = tail_header(&image, log, from, high_watermark);
-        if !self.request_save(header, end) && !planted!(TruncateUnsaved) {
+        if !self.request_save(header, end) && !mutation!(TruncateUnsaved) {
             self.context.diverged.add(self.id);
             return Err(ReplicaError::RemovalDeferred);
         }

@@ -47,7 +47,7 @@ use crate::follower::fetcher::FetchPosition;
 use crate::leader::state::LeaderState;
 use crate::message::{DivergingEpoch, FetchPartition};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 use rookery_storage::{CompactionState, LogOffsets, OffsetAndEpoch, PartitionLog, StorageError};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -89,7 +89,7 @@ impl Partition {
     ) -> Result<FollowerLog, ReplicaError> {
         let mut compaction = self.compaction.lock();
         let role = self.role.read();
-        if !planted!(SkipEpochOfFollower) {
+        if !mutation!(SkipEpochOfFollower) {
             check_epoch(&role, requested.leader_epoch)?;
         }
         let leader = compaction.state_as_leader(&role)?;
@@ -116,7 +116,7 @@ impl Partition {
     ) -> Result<FollowerLog, ReplicaError> {
         let decision = self.check_follower_log(from, requested, follower)?;
         let clean_offset = match decision {
-            FollowerLog::Restarts if !planted!(CountRestartingFollower) => 0,
+            FollowerLog::Restarts if !mutation!(CountRestartingFollower) => 0,
             _ => self
                 .follower_fetch(from, broker_epoch, requested)
                 .map(|()| follower.clean_offset.max(requested.log_start))?,
@@ -136,7 +136,7 @@ impl Partition {
             let mut compaction = self.compaction.lock();
             let role = self.role.read();
             let own = compaction.state_as_leader(&role)?.clean_offset;
-            let slowest = self.least_cleaned_follower().filter(|_| !planted!(HorizonIgnoresFollowers));
+            let slowest = self.least_cleaned_follower().filter(|_| !mutation!(HorizonIgnoresFollowers));
             // Evidence: every replica has reported that it has cleaned up to this offset.
             let cleaned_by_all = slowest.map_or(own, |(_, clean_offset)| clean_offset.min(own));
             role.log.update_compaction_state(|state, _| state.horizon = state.horizon.max(cleaned_by_all))?;
@@ -164,7 +164,7 @@ impl Partition {
         {
             let role = self.follows(leader_epoch)?;
             let end = role.log.end();
-            if end != expected_end && !planted!(AppendBeyondLogEnd) {
+            if end != expected_end && !mutation!(AppendBeyondLogEnd) {
                 return Err(StorageError::EndMoved { expected: expected_end, end }.into());
             }
             // An empty log continues under any state, but its producers outlive their records. A
@@ -249,7 +249,7 @@ impl Compaction {
                 state.horizon = state.horizon.min(kept.end_offset);
                 state.basis_offset = kept.end_offset;
                 state.basis_epoch = kept.epoch.0;
-                if !planted!(KeepLineage) {
+                if !mutation!(KeepLineage) {
                     state.lineage = role.leader_epoch.0;
                 }
             })?;
@@ -287,7 +287,7 @@ fn must_restart(
     let ends_in_gap = requested.fetch_offset < leader.basis_offset
         && requested.fetch_offset > log.offsets().log_start
         && log.epoch_of(requested.fetch_offset - 1).is_none();
-    let lost_its_basis = lacks_basis(log, follower).is_some() && !planted!(KeepLogWithoutBasis);
+    let lost_its_basis = lacks_basis(log, follower).is_some() && !mutation!(KeepLogWithoutBasis);
     ends_in_gap || lost_its_basis || !can_continue(follower, requested.fetch_offset, leader)
 }
 
@@ -295,13 +295,13 @@ fn must_restart(
 /// [`can_continue`] judges shorter logs.
 fn may_hold_deleted_values(leader: CompactionState, requested: &FetchPartition, follower: CompactionState) -> bool {
     let resolved_end = follower.clean_offset.max(follower.horizon).max(requested.log_start);
-    resolved_end < leader.horizon && leader.horizon <= requested.fetch_offset && !planted!(KeepDeletedValues)
+    resolved_end < leader.horizon && leader.horizon <= requested.fetch_offset && !mutation!(KeepDeletedValues)
 }
 
 /// Whether a non-empty log has the leader's lineage, and would receive every tombstone and marker
 /// that its records need.
 fn can_continue(own: CompactionState, log_end: i64, leader: CompactionState) -> bool {
-    let was_left_out = leader.horizon > log_end.max(own.horizon) && !planted!(KeepLeftOutLog);
+    let was_left_out = leader.horizon > log_end.max(own.horizon) && !mutation!(KeepLeftOutLog);
     own.lineage == leader.lineage && !was_left_out
 }
 
@@ -321,7 +321,7 @@ fn adopt(own: &mut CompactionState, offsets: LogOffsets, leader: CompactionState
     } else {
         own.horizon.min(log_end).max(leader.horizon.min(own.clean_offset))
     };
-    if leader.basis_offset > log_end.max(own.basis_offset) && !planted!(CopyWithoutBasis) {
+    if leader.basis_offset > log_end.max(own.basis_offset) && !mutation!(CopyWithoutBasis) {
         own.basis_offset = leader.basis_offset;
         own.basis_epoch = leader.basis_epoch;
     }

@@ -19,7 +19,7 @@ use super::{Partition, Replication, Role};
 use crate::activity::ReplicaCounts;
 use crate::leader::state::LeaderState;
 use parking_lot::MutexGuard;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_storage::StorageError;
 
 impl Partition {
@@ -48,7 +48,7 @@ impl Partition {
         let offsets = log.offsets();
         let high_watermark = self.high_watermark();
         // A new leader may report less than is known to be committed.
-        let only_rises = self.context.keeps_diverged_records() && !planted!(LowerStoredHighWatermark);
+        let only_rises = self.context.keeps_diverged_records() && !mutation!(LowerStoredHighWatermark);
         log.checkpoint(if only_rises { high_watermark.max(log.stored_high_watermark()) } else { high_watermark })?;
         if offsets.synced_end != high_watermark || offsets.log_end != high_watermark {
             return Ok(());

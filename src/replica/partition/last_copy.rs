@@ -12,7 +12,7 @@
 
 use super::Partition;
 use super::hold::awaits_election;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::PartitionRegistration;
 
@@ -21,7 +21,7 @@ impl Partition {
     pub(crate) fn has_in_sync_peer(&self) -> bool {
         let node = self.context.node;
         self.context.image.load().partition(self.id).is_none_or(|state| {
-            state.isr.iter().any(|id| *id != node) || (planted!(LastCopyGivesUp) && has_other_replicas(state, node))
+            state.isr.iter().any(|id| *id != node) || (mutation!(LastCopyGivesUp) && has_other_replicas(state, node))
         })
     }
 
@@ -48,7 +48,7 @@ impl Partition {
         let mut role = self.role.write();
         // Only the report of the failure makes the controller end a resigned epoch.
         let has_resigned = role.leader == self.context.node && role.failed_in >= Some(role.leader_epoch);
-        let resumes = is_needed && !has_resigned && !planted!(LastCopyGivesUp) && role.log.resume();
+        let resumes = is_needed && !has_resigned && !mutation!(LastCopyGivesUp) && role.log.resume();
         if resumes {
             role.failed_in = None;
             role.has_been_in_isr = false;

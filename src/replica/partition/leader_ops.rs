@@ -11,7 +11,7 @@ use crate::leader::state::LeaderState;
 use crate::message::{FetchPartition, FetchedPartition};
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId};
@@ -227,7 +227,7 @@ impl Partition {
         };
         drop(self.activate());
         let info = role.log.append_checked(records, append, check).map_err(|error| error.map(ReplicaError::from))?;
-        let required = if planted!(AckDuplicateAtOnce) && info.duplicate { 0 } else { info.last_offset + 1 };
+        let required = if mutation!(AckDuplicateAtOnce) && info.duplicate { 0 } else { info.last_offset + 1 };
         let wait = match (request.acks, permit) {
             (RequiredAcks::None, _) => AckWait::None,
             (RequiredAcks::Leader, _) => AckWait::Synced(role.log.when_synced(required)),
@@ -312,7 +312,7 @@ impl Partition {
         check_epoch(role, current_leader_epoch)?;
         let holds_lease = role.role == Role::Leader
             && self.with_leader(|leader_state| self.context.holds_lease(leader_state, now)).unwrap_or(false);
-        let holds_lease = holds_lease || (planted!(IgnoreLease) && role.role == Role::Leader);
+        let holds_lease = holds_lease || (mutation!(IgnoreLease) && role.role == Role::Leader);
         if holds_lease { Ok(()) } else { Err(ReplicaError::NotLeaderOrFollower) }
     }
 
@@ -331,7 +331,7 @@ impl Partition {
         let offsets = role.log.offsets();
         match check_follower_position(&role.log, offsets, requested) {
             Ok(None) => {}
-            Ok(Some(_)) if planted!(SkipDivergenceCheck) && requested.fetch_offset <= offsets.log_end => {}
+            Ok(Some(_)) if mutation!(SkipDivergenceCheck) && requested.fetch_offset <= offsets.log_end => {}
             _ => return Ok(()),
         }
         if let Some(leader_state) = self.activate().leading.as_mut() {
@@ -415,7 +415,7 @@ impl Partition {
         broker_epoch: BrokerEpoch,
         leader_epoch: LeaderEpoch,
     ) -> Result<(), ReplicaError> {
-        let same_epoch = leader_epoch == role.leader_epoch || planted!(SkipEpochOfFollower);
+        let same_epoch = leader_epoch == role.leader_epoch || mutation!(SkipEpochOfFollower);
         if !same_epoch {
             check_epoch(role, leader_epoch)?;
         }

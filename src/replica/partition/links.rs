@@ -2,7 +2,7 @@
 //! and fails waiting produces once the lease is lost. Neither changes the replica's role.
 
 use super::Partition;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 
 impl Partition {
@@ -23,7 +23,7 @@ impl Partition {
     /// Fails the waiting produces unless this replica leads with a valid lease. Their records stay
     /// in the log and may still be committed, as after a leader change.
     pub(crate) fn fail_requests_without_lease(&self) {
-        if !self.leads_with_lease(LeaderEpoch::NONE) && !planted!(KeepWaitersWithoutLease) {
+        if !self.leads_with_lease(LeaderEpoch::NONE) && !mutation!(KeepWaitersWithoutLease) {
             let waiting = self.produces.lock().drain();
             self.fail_and_wake_requests(waiting);
         }

@@ -13,7 +13,7 @@ use crate::leader::high_watermark::HighWatermark;
 use crate::leader::state::LeaderState;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::mirror::WriteMode;
@@ -42,7 +42,7 @@ impl Partition {
         let role = self.role.read();
         self.check_leads(&role, LeaderEpoch::NONE, now).ok()?;
         let mut high_watermark = self.high_watermark();
-        let open_transactions = if planted!(SkipMirrorAbortMarkers) { 0 } else { role.log.open_transactions() };
+        let open_transactions = if mutation!(SkipMirrorAbortMarkers) { 0 } else { role.log.open_transactions() };
         let LogOffsets { log_start, log_end, synced_end } = role.log.offsets();
         if log_start == log_end && is_mirrored(role.write_mode) {
             let mut replicated = HighWatermark::default();

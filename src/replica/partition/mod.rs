@@ -114,7 +114,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use purgatory::{ProduceWaiter, Purgatory};
 use refused::RefusedProducers;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
 use rookery_raft::mirror::WriteMode;
 use rookery_storage::{LogListener, LogOffsets, PartitionLog, ReadLimit, StorageError, StoreGeneration};
@@ -218,7 +218,7 @@ pub(super) struct Replication {
 #[cfg(test)]
 impl Replication {
     fn remembering(&self, mut leader_state: LeaderState) -> LeaderState {
-        if let Some(earlier) = self.earlier.as_ref().filter(|_| planted!(RememberAnotherTerm)) {
+        if let Some(earlier) = self.earlier.as_ref().filter(|_| mutation!(RememberAnotherTerm)) {
             leader_state.remember(earlier);
         }
         leader_state
@@ -484,7 +484,7 @@ impl Partition {
     ) -> Result<Applied, ReplicaError> {
         drop(self.activate());
         let resigned = role.resigned.is_some_and(|resigned| state.leader_epoch <= resigned);
-        if resigned && !planted!(LeadAgainAfterLostTail) {
+        if resigned && !mutation!(LeadAgainAfterLostTail) {
             role.role = Role::Offline;
             return Ok(Applied::StaysOffline);
         }
@@ -675,7 +675,7 @@ impl Partition {
         (replication.watched, replication.low_watched) = (None, None);
         replication.following = following;
         replication.matches_leader = false;
-        if planted!(KeepWaitersOfEndedTerm) { Vec::new() } else { self.produces.lock().drain() }
+        if mutation!(KeepWaitersOfEndedTerm) { Vec::new() } else { self.produces.lock().drain() }
     }
 
     /// Advances the high watermark, completes the requests that waited for it, and proposes a
@@ -694,7 +694,7 @@ impl Partition {
             else {
                 return;
             };
-            let own = if planted!(AckBeforeFsync) { offsets.log_end } else { offsets.synced_end };
+            let own = if mutation!(AckBeforeFsync) { offsets.log_end } else { offsets.synced_end };
             let moved = leader_state.advance(high_watermark, own, offsets.log_end, now);
             if let Some(watched) = watched {
                 watched.send_replace(high_watermark.offset());

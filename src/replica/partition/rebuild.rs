@@ -23,7 +23,7 @@ use super::{Partition, RoleState};
 use crate::error::ReplicaError;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::tiering::RemotePointer;
 use rookery_storage::saved_tails::format::TailHeader;
@@ -37,7 +37,7 @@ impl Partition {
 
     /// `None` if the log is fit to lead.
     pub(super) fn rebuild_step(&self, role: &RoleState) -> Option<TieredStep> {
-        let pointer = self.remote_pointer().filter(|_| !planted!(LeadWithoutRemoteEnd))?;
+        let pointer = self.remote_pointer().filter(|_| !mutation!(LeadWithoutRemoteEnd))?;
         let offsets = role.log.offsets();
         let end = pointer.end.max(pointer.log_start);
         // A log that was copied from a gap has no epoch there, and no earlier record either.
@@ -46,7 +46,7 @@ impl Partition {
         {
             return Some(TieredStep::Rebuild(pointer));
         }
-        if is_comparable && role.log.lacks_markers(end) && !planted!(LeadWithoutRemoteMarkers) {
+        if is_comparable && role.log.lacks_markers(end) && !mutation!(LeadWithoutRemoteMarkers) {
             return Some(TieredStep::AppendMarkers(pointer));
         }
         (offsets.synced_end < end).then_some(TieredStep::Lead)

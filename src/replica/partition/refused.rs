@@ -51,7 +51,7 @@
 use crate::error::ReplicaError;
 use crate::named_topic::NamedTopic;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{NO_PRODUCER_ID, RecordBatchHeader};
 use rookery_protocol::topics::is_legal_topic_name;
 use rookery_raft::ids::{LeaderEpoch, TopicId};
@@ -122,7 +122,7 @@ struct RefusedBatches {
 impl RefusedProducers {
     /// The error for `batch`, if it follows a rejected batch that has not been retried.
     pub fn refusal_before(&self, batch: ProducerBatch, log: impl Fn() -> Arc<PartitionLog>) -> Option<ReplicaError> {
-        if !self.any.load(Ordering::Acquire) || planted!(ForgetRefused) {
+        if !self.any.load(Ordering::Acquire) || mutation!(ForgetRefused) {
             return None;
         }
         let mut by_id = self.by_id.lock();
@@ -154,7 +154,7 @@ impl RefusedProducers {
         now: Duration,
         is_confirmed: impl Fn(Duration) -> bool,
     ) -> bool {
-        if is_confirmed(now) || planted!(TrustOwnGap) {
+        if is_confirmed(now) || mutation!(TrustOwnGap) {
             return true;
         }
         let mut unconfirmed_gaps = self.unconfirmed_gaps.lock();

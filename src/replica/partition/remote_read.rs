@@ -11,7 +11,7 @@ use super::Partition;
 use super::consumer_read::{IsolatedRead, IsolationLevel, has_only_empty_batches};
 use crate::error::ReplicaError;
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::tiering::RemotePointer;
 use rookery_remote::{Download, RemoteLogs, RemoteRead, TryRead};
 use rookery_storage::{ReadLimit, StorageError};
@@ -66,7 +66,7 @@ impl Partition {
                     offset = found.read.next_offset;
                 }
                 TryRead::Ready(RemoteRead { read, aborted }) => {
-                    if result.isolation == IsolationLevel::ReadCommitted && !planted!(RemoteReadOmitsAborts) {
+                    if result.isolation == IsolationLevel::ReadCommitted && !mutation!(RemoteReadOmitsAborts) {
                         result.aborted = aborted;
                     }
                     result.read.batches = read.batches;

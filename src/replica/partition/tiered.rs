@@ -20,7 +20,7 @@
 use super::log_starts::LogStartReads;
 use super::{Partition, Role};
 use crate::error::ReplicaError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::LeaderEpoch;
 use rookery_raft::tiering::{RemotePointer, TieringConfig};
 use rookery_storage::{LogCheckpoint, PartitionLog};
@@ -197,8 +197,8 @@ impl Partition {
     pub(crate) fn local_start_limit(&self) -> Option<i64> {
         let pointer = self.remote_pointer()?;
         let log = self.log();
-        let is_uploaded = has_remote_end(&log, &pointer) || planted!(OffloadDivergedLog);
-        let end = if planted!(OffloadBeforeUpload) { i64::MAX } else { pointer.end };
+        let is_uploaded = has_remote_end(&log, &pointer) || mutation!(OffloadDivergedLog);
+        let end = if mutation!(OffloadBeforeUpload) { i64::MAX } else { pointer.end };
         let limit = end.min(self.high_watermark()).min(log.offsets().synced_end);
         (is_uploaded && limit > log.local_start() && self.role().0 != Role::Offline && !self.is_diverged())
             .then_some(limit)
@@ -220,7 +220,7 @@ impl Partition {
     pub(super) fn cleaner_limit(&self, log: &PartitionLog) -> i64 {
         let uploads = self.tiering_config().is_some_and(|config| !config.copy_disabled)
             && !self.context.image.load().bucket_claim().is_some_and(|claim| claim.rehearsal);
-        if !uploads || planted!(CleanAboveRemoteEnd) {
+        if !uploads || mutation!(CleanAboveRemoteEnd) {
             return i64::MAX;
         }
         self.remote_pointer().map_or(0, |pointer| pointer.end).max(log.offsets().log_start)

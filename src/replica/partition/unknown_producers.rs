@@ -23,7 +23,7 @@
 
 use super::refused::ProducerBatch;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl UnknownProducers {
         if refused.len() < BATCHES_MAX || refused.pop_front_if(|(_, since)| *since + EVICTABLE_AFTER < now).is_some() {
             refused.push_back((batch, now));
         }
-        planted!(BeginAtAnySequence)
+        mutation!(BeginAtAnySequence)
     }
 }
 

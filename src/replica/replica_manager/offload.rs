@@ -19,7 +19,7 @@ use crate::partition::log_starts::advance_in_groups;
 use crate::table::PartitionTable;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, StallGuard, Work};
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::ids::TopicIdPartition;
@@ -145,7 +145,7 @@ impl Offload {
         let Some((remote, pointer)) = self.context.remote().zip(partition.remote_pointer()) else {
             return unconfirmed(None);
         };
-        if planted!(TrustUploadedObjects) {
+        if mutation!(TrustUploadedObjects) {
             return CheckedProposal { proposal, confirmed_end: proposal.local_start, obstacle: None };
         }
         let offsets = partition.log().local_start().max(pointer.log_start)..proposal.local_start;

@@ -32,7 +32,7 @@ use super::log_mover::SUSPENDED_MAX;
 use super::logs::Logs;
 use super::signals::Signals;
 use crate::context::ReplicaContext;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::controller::directory_control::{AssignmentKind, DirectoryAssignment};
 use rookery_raft::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, TopicIdPartition};
@@ -188,7 +188,7 @@ impl Placement {
         if let Some(target) = target.or_else(|| self.emptiest(image)) {
             self.logs.open_in(&target.logs(), image, id)?;
             tracing::warn!(partition = %id, from = %offline, to = %target.id, "rebuilding a replica of an offline log directory");
-            let kind = if planted!(RebuildCountsAsMove) { AssignmentKind::Moved } else { AssignmentKind::Rebuilt };
+            let kind = if mutation!(RebuildCountsAsMove) { AssignmentKind::Moved } else { AssignmentKind::Rebuilt };
             self.request(replica, target.id, kind);
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::*;
 use crate::Role;
 use crate::testing::*;
 use futures_util::FutureExt;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_peer::{AddressBook, PeerConfig, PeerEvents};
 use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
 use rookery_raft::controller::directory_control::AssignmentKind;
@@ -503,13 +503,13 @@ async fn a_full_directory_costs_leadership_only_while_it_is_online_and_has_logs(
 #[test]
 #[should_panic(expected = "the new log may lack records")]
 fn a_rebuild_that_counts_as_a_move_is_caught() {
-    let _planted = plant(Mistake::RebuildCountsAsMove);
+    let _planted = plant(Mutation::RebuildCountsAsMove);
     a_replica_is_rebuilt_only_from_a_leader_and_its_old_log_never_returns();
 }
 
 #[test]
 #[should_panic(expected = "only the duplicate is complete")]
 fn the_deletion_of_an_uncovered_duplicate_is_caught() {
-    let _planted = plant(Mistake::DeleteUncoveredDuplicate);
+    let _planted = plant(Mutation::DeleteUncoveredDuplicate);
     a_complete_log_that_returns_is_kept_and_preferred_to_a_partial_rebuild();
 }

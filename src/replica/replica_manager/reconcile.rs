@@ -35,7 +35,7 @@ use crate::partition::{Applied, Partition, Role};
 use crate::replicas::LocalReplicas;
 use crate::table::{PartitionTable, Partitions, of_topic};
 use parking_lot::Mutex;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Work};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
@@ -401,7 +401,7 @@ impl Reconciler {
 
     /// Whether `image` holds this process's current broker epoch.
     pub fn has_own_registration(&self, image: &MetadataImage) -> bool {
-        if planted!(ActOnEarlierLifesMetadata) {
+        if mutation!(ActOnEarlierLifesMetadata) {
             return true;
         }
         let epoch = self.context.broker_epoch();

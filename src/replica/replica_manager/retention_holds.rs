@@ -24,7 +24,7 @@ use crate::context::ReplicaContext;
 use futures_util::future::{BoxFuture, join};
 use futures_util::{StreamExt, stream};
 use rookery_base::findings::Finding;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_raft::image::retention_hold::HoldConfig;
 use rookery_raft::image::{MetadataImage, queue_topics};
@@ -118,7 +118,7 @@ impl RetentionHolds {
         let progress = |group: &&str| {
             let offsets = reports.offsets.get(&Reader::ConsumerGroup((*group).to_owned()));
             let offset = offsets.and_then(|offsets| offsets.get(&id).copied());
-            let offset = offset.or(planted!(MissingOffsetReleasesHold).then_some(i64::MAX));
+            let offset = offset.or(mutation!(MissingOffsetReleasesHold).then_some(i64::MAX));
             SlowestGroup { name: (*group).to_owned(), offset, has_reported: offsets.is_some() }
         };
         let slowest = config.groups.iter().map(progress).min_by_key(|group| group.offset);

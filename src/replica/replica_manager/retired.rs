@@ -27,7 +27,7 @@
 //!    the comparison (`leader_epochs.rs`). While that copy is damaged, the log stays. Records that
 //!    the other replica has left to the bucket have only the check of 5.
 
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, NodeId};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::FeatureLevel;
@@ -95,11 +95,11 @@ impl RetireReason {
         let end = log.end();
         match self {
             Self::Duplicate { used } => {
-                let is_covered = first_missing_in(used, log).is_none() || planted!(DeleteUncoveredDuplicate);
+                let is_covered = first_missing_in(used, log).is_none() || mutation!(DeleteUncoveredDuplicate);
                 is_covered.then_some(Proof::Replicated(end))
             }
-            Self::Unassigned if planted!(DeleteRemovedUncompared) => Some(Proof::OtherLeader),
-            Self::Failed { .. } if planted!(LastCopyGivesUp) => Some(Proof::OtherLeader),
+            Self::Unassigned if mutation!(DeleteRemovedUncompared) => Some(Proof::OtherLeader),
+            Self::Failed { .. } if mutation!(LastCopyGivesUp) => Some(Proof::OtherLeader),
             _ if image.features.is_finalized(FeatureLevel::METADATA_7) => None,
             _ => state.has_leader().then_some(Proof::OtherLeader),
         }

@@ -10,7 +10,7 @@ use crate::testing::*;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_peer::{AddressBook, Carrier, Lane, PeerError, PeerEvents, PeerService, ProbeOutcome, kind};
 use rookery_protocol::batch::RecordBatchBuilder;
 use rookery_raft::record::MetadataRecord;
@@ -283,7 +283,7 @@ async fn a_log_start_is_reported_once_it_is_on_disk() {
     follower.follow_log_start(leader_epoch, 2, Default::default()).unwrap();
     let reported = || follower.follower_position(leader_epoch).unwrap().log_start;
     assert_eq!(reported(), 0);
-    let planted = plant(Mistake::ReportUnsyncedLogStart);
+    let planted = plant(Mutation::ReportUnsyncedLogStart);
     assert_eq!(reported(), 2);
     drop(planted);
     let deletion = pair.leader.partition(P).unwrap().begin_deletion(2, Default::default()).unwrap();

@@ -4,7 +4,7 @@
 //! even if it matches its leader.
 
 use crate::context::ReplicaContext;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::tiering::RemotePointer;
 use rookery_remote::RemoteError;
 use rookery_remote::manifest::{Manifest, object_sizes};
@@ -26,7 +26,7 @@ pub(super) fn uploaded_offsets(context: &ReplicaContext, log: &PartitionLog) -> 
     let pointer = *image.remote_pointer(id)?;
     let is_compacted = context.topic_configs.tiering(&image, id.topic_id)?.compacted;
     let offsets = log.local_start().max(pointer.log_start)..log.offsets().log_end.min(pointer.end);
-    let applies = context.relies_on_bucket() && !is_compacted && !planted!(TrustUploadedObjects);
+    let applies = context.relies_on_bucket() && !is_compacted && !mutation!(TrustUploadedObjects);
     (applies && !offsets.is_empty()).then_some((pointer, offsets))
 }
 

@@ -5,7 +5,7 @@ use super::world::{PARTITION, SingleReplica};
 use crate::leader::state::PartitionState;
 use crate::message::FetchPartition;
 use crate::testing::batches::batch;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_raft::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
 fn lead_alone(leader: &SingleReplica, epoch: i32) {
@@ -55,7 +55,7 @@ fn a_follower_cannot_rejoin_with_deleted_records() {
         assert!(!joins(&leader, 0));
         assert!(joins(&leader, 1));
     }
-    let _planted = plant(Mistake::RejoinBeforeLogStart);
+    let _planted = plant(Mutation::RejoinBeforeLogStart);
     assert!(joins(&leader(), 0));
 }
 

@@ -36,7 +36,7 @@
 
 use super::free_space::{FreeSpace, RETRY, ReopenBackoff, wait_until_openable};
 use super::hooks::{BrokerDirectories, DirectoryReports};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{ControllerChannel, Registration};
 use rookery_raft::controller::{ControllerRequest, DiskSpace, UpdateDirectoriesRequest};
@@ -205,7 +205,7 @@ impl StoreKeeper {
             Ok(directory)
         });
         let directory = opened.await.unwrap_or(Err(StorageError::Closed))?;
-        if self.reports.check_reopened(&directory) && !planted!(LossyReopenKeepsEpoch) {
+        if self.reports.check_reopened(&directory) && !mutation!(LossyReopenKeepsEpoch) {
             tracing::error!(
                 "the data directory lost records that this broker had acknowledged; it registers again and must catch \
                  up before it rejoins the ISR"

@@ -19,7 +19,7 @@ use super::addresses::Addresses;
 use super::context::NodeContext;
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Work};
 use rookery_broker::{Metadata, MetadataCell};
 use rookery_peer::{Lane, PeerError, PeerIdentity, PeerPool, PeerService, ProbeOutcome, ServiceFuture};
@@ -87,7 +87,7 @@ impl VoterAdmission {
     fn needs_probe(&self, from: &PeerIdentity) -> bool {
         let admitted = self.voters.read().get(&from.node_id).and_then(|voter| voter.admitted);
         // The handshake refuses another process with this node's own id.
-        if admitted == Some(from.incarnation) || from.node_id == self.me || planted!(CloneIsAdmitted) {
+        if admitted == Some(from.incarnation) || from.node_id == self.me || mutation!(CloneIsAdmitted) {
             return false;
         }
         let image = self.metadata.image();

@@ -5,7 +5,7 @@ use super::ShareManager;
 use super::slot::Active;
 use crate::partition::{Ack, Claim, Ticket};
 use crate::rpc::RpcError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::FencingToken;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
@@ -35,7 +35,7 @@ enum Outcome {
 impl Confirmation {
     pub(super) fn of(active: &mut Active, ticket: Option<Ticket>) -> Self {
         let ticket = ticket.filter(|ticket| !active.records.is_committed(*ticket));
-        let Some(ticket) = ticket.filter(|_| !planted!(ConfirmBeforeShareCommit)) else {
+        let Some(ticket) = ticket.filter(|_| !mutation!(ConfirmBeforeShareCommit)) else {
             return Self(Outcome::Known(Ok(())));
         };
         if active.commits.len() == active.commits.capacity() {

@@ -8,7 +8,7 @@ use super::slot::{Slot, isolation};
 use crate::partition::{Fetch, Holder, LogBatch};
 use crate::rpc::RpcError;
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatch;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
@@ -181,7 +181,7 @@ impl<'a> Acquisition<'a> {
             records.observe(from, &described, now);
             let trimmed_bytes = decoded.map(|decoded| decoded.trimmed_bytes_max(records.most_acquirable(&self.fetch)));
             let fits = fits_whole || trimmed_bytes.is_some_and(|bytes| space.admit(bytes.min(whole.size())));
-            let acquires = fits || planted!(AcquireBeforeTrimming);
+            let acquires = fits || mutation!(AcquireBeforeTrimming);
             let count = if acquires { records.acquire(&mut self.fetch, &described, now) } else { 0 };
             let has_more = described.record_count > count.max(1) as i32;
             (if fits { count } else { 0 }, has_more && records.will_reread(&described, count > 0))

@@ -14,7 +14,7 @@
 //! does a parked one, because a new record wakes it.
 
 use super::context::Arrival;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,13 +59,13 @@ impl Barrier {
         if member.is_some_and(|member| self.members.contains(member)) {
             return true;
         }
-        let is_checked = self.checked > arrived || planted!(SkipShareResetCheck);
+        let is_checked = self.checked > arrived || mutation!(SkipShareResetCheck);
         self.members.extend(member.filter(|_| is_checked).cloned());
         is_checked
     }
 
     pub fn rules_out_new_leader(&self, arrived: Arrival) -> bool {
-        self.committed > arrived || planted!(SkipShareBarrier)
+        self.committed > arrived || mutation!(SkipShareBarrier)
     }
 
     /// Whether the request needs another write than the one in flight.

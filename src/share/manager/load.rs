@@ -12,7 +12,7 @@ use super::slot::{Active, Slot, isolation};
 use crate::partition::{RECORD_BYTES, SharePartition};
 use crate::policy::{OffsetReset, SharePolicy};
 use crate::rpc::RpcError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::{LoadState, LoadedState, StateEnd};
 use rookery_protocol::error::ErrorCode;
 use rookery_replica::{OffsetSpec, ReplicaError};
@@ -71,7 +71,7 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
     let valid_end = valid_end(&log, end);
     // A follower's log may be shorter than the state without any loss.
     slot.replica.log_as_leader(slot.leader_epoch)?;
-    if valid_end < end.offset && !planted!(KeepShareStateAfterTruncation) {
+    if valid_end < end.offset && !mutation!(KeepShareStateAfterTruncation) {
         tracing::warn!(
             group = %slot.key.group_id, partition = %slot.key.partition, stored = end.offset, valid_end,
             "the share group's position is beyond the log or was truncated from it; moving it back"

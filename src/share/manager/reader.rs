@@ -13,7 +13,7 @@ use super::slot::Slot;
 use crate::rpc::RpcError;
 use parking_lot::Mutex;
 use rookery_base::memory::MemoryReservation;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatch;
 use rookery_replica::partition::consumer_read::ReadOutcome;
 use rookery_replica::{ConsumerFetch, IsolatedRead, IsolationLevel, ReplicaError};
@@ -107,7 +107,7 @@ impl Chunk {
         let position = (header.producer_id, header.base_offset);
         let next = self.aborted.partition_point(|aborted| (aborted.producer_id, aborted.marker_offset) <= position);
         let is_aborted = header.is_transactional() && self.aborted.get(next).is_some_and(covers);
-        header.is_control() || (is_aborted && !planted!(DeliverAbortedRecords))
+        header.is_control() || (is_aborted && !mutation!(DeliverAbortedRecords))
     }
 }
 

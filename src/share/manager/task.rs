@@ -11,7 +11,7 @@ use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::partition::{self, StateWrite};
 use crate::rpc::RpcError;
 use rookery_base::backoff::Backoff;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::{DeadLetterCause, FencingToken, StateMemory, WriteState};
 use rookery_protocol::error::ErrorCode;
 use std::convert::Infallible;
@@ -208,7 +208,7 @@ async fn write_dead_letters(slot: &Slot) -> TaskExit {
                 offsets.iter().take(count).for_each(|offset| active.records.dead_lettered(*offset));
             })
         };
-        if planted!(ArchiveBeforeDeadLetterWrite) {
+        if mutation!(ArchiveBeforeDeadLetterWrite) {
             archive(offsets.len())?;
         }
         match slot.context.parts.backend.dead_letter(letters).await {

@@ -7,7 +7,7 @@ use super::locks::Lock;
 use super::records::{Outcome, Record, State};
 use super::{Ack, AckKind, Claim, Holder, Now, REASON_BYTES_MAX, Refusal, SharePartition, Ticket};
 use rand::RngExt;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::DeadLetterCause;
 use rookery_protocol::error::ErrorCode;
 
@@ -83,7 +83,7 @@ impl SharePartition {
     /// The offsets of `ack` that the sender has locked.
     fn locked_offsets(&self, claim: Claim<'_>, ack: &Ack) -> impl Iterator<Item = i64> {
         let locks = self.locks.range(ack.first_offset..=ack.last_offset);
-        locks.filter(move |(_, lock)| lock.matches(claim) || planted!(IgnoreLockOwner)).map(|(offset, _)| offset)
+        locks.filter(move |(_, lock)| lock.matches(claim) || mutation!(IgnoreLockOwner)).map(|(offset, _)| offset)
     }
 
     /// The offset below which acknowledgements of finished records are ignored. Clients send late
@@ -113,7 +113,7 @@ impl SharePartition {
         let unfinished = unfinished.filter(|(_, record)| !is_finishing(record)).map(|(offset, _)| offset);
         let mut needs_lock = unfinished.chain(ack.first_offset.max(late_below)..=ack.last_offset);
         needs_lock.try_for_each(|offset| match self.locks.get(offset) {
-            Some(lock) if lock.matches(claim) || planted!(IgnoreLockOwner) => Ok(()),
+            Some(lock) if lock.matches(claim) || mutation!(IgnoreLockOwner) => Ok(()),
             Some(_) => invalid_state("The record is locked by another delivery."),
             None => invalid_state("The record is not locked: its lock has ended, or it was never acquired."),
         })
@@ -165,7 +165,7 @@ impl SharePartition {
             record.retry_ms = due.monotonic_ms;
         }
         self.begin_transition(offset, record, Outcome::Redeliver);
-        if planted!(RedeliverBeforeCommit) {
+        if mutation!(RedeliverBeforeCommit) {
             self.schedule(offset, record, now);
         }
     }

@@ -3,7 +3,7 @@
 
 use super::records::{Outcome, Record, State};
 use super::{DeadLetter, REASON_BYTES_MAX, ReviveError, SharePartition, Ticket};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::DeadLetterCause;
 
 /// The memory of one reason and its map entry.
@@ -53,7 +53,7 @@ impl SharePartition {
 
     /// Ends the deliveries of a record that was not accepted.
     pub(super) fn archive(&mut self, offset: i64, record: Record, cause: DeadLetterCause, reason: Option<&str>) {
-        if self.policy.dead_letter.is_none() || planted!(ArchiveWithoutDeadLetter) {
+        if self.policy.dead_letter.is_none() || mutation!(ArchiveWithoutDeadLetter) {
             self.begin_transition(offset, record, Outcome::Finish);
             return;
         }

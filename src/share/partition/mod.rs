@@ -62,7 +62,7 @@ use locks::Locks;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use records::{Outcome, Record, Records, State};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::{StateEnd, StateRange};
 use std::collections::BTreeMap;
 use std::mem;
@@ -109,7 +109,7 @@ impl SharePartition {
         now: Now,
     ) -> Self {
         let mut partition = Self {
-            unkeyed_from: (policy.key_ordering && !planted!(SkipKeyRebuild)).then_some(0),
+            unkeyed_from: (policy.key_ordering && !mutation!(SkipKeyRebuild)).then_some(0),
             policy,
             end,
             log_start: 0,

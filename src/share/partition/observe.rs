@@ -3,7 +3,7 @@
 
 use super::records::{Outcome, Record, State};
 use super::{DUE_MALFORMED, DUE_MS_MAX, LogBatch, Now, RecordInfo, SharePartition};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::StateEnd;
 use rookery_raft::ids::LeaderEpoch;
 use std::ops::Range;
@@ -60,7 +60,7 @@ impl SharePartition {
         if let Some(first) = unkeyed {
             self.restore_keys(first..covered.end, batch.decoded());
         }
-        let is_next = covered.contains(&self.end.offset) || (planted!(SkipUnreadRecords) && from > self.end.offset);
+        let is_next = covered.contains(&self.end.offset) || (mutation!(SkipUnreadRecords) && from > self.end.offset);
         if is_next && self.first_unkeyed().is_none() && self.can_admit() {
             self.unkeyed_from = None;
             self.admit_batch(batch, now);
@@ -143,7 +143,7 @@ impl SharePartition {
 
     /// Adds the batch's records from the end offset on, as far as the limits allow.
     fn admit_batch(&mut self, batch: &LogBatch<'_>, now: Now) {
-        let is_delayed = self.policy.delivery_delay_ms > 0 && batch.record_count > 0 && !planted!(IgnoreGroupDelay);
+        let is_delayed = self.policy.delivery_delay_ms > 0 && batch.record_count > 0 && !mutation!(IgnoreGroupDelay);
         let due_ms = if is_delayed { batch.max_timestamp.saturating_add(self.policy.delivery_delay_ms) } else { 0 };
         // The batch waits in the log, at no cost. One with a future timestamp would hold back the
         // later batches for longer than the delay, so its records wait individually.

@@ -10,7 +10,7 @@
 
 use super::block::{Block, ROWS_MAX, STATES};
 use super::{Counts, Now};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::map_entry_bytes;
 use rookery_coordinator::group::share::{DeadLetterCause, Unfinished};
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,14 +82,14 @@ impl Record {
     /// The stored form; `None` if finished. A delivery in progress does not count.
     pub fn stored(&self) -> Option<Unfinished> {
         let dead_letter = match self.state {
-            State::Committing(Outcome::Finish) if !planted!(AcceptNotStored) => return None,
-            State::Committing(Outcome::DeadLetter(_)) if planted!(ArchivingStoredAsFinished) => return None,
+            State::Committing(Outcome::Finish) if !mutation!(AcceptNotStored) => return None,
+            State::Committing(Outcome::DeadLetter(_)) if mutation!(ArchivingStoredAsFinished) => return None,
             State::Committing(Outcome::DeadLetter(cause)) | State::Archiving(cause) => Some(cause),
             _ => None,
         };
         Some(Unfinished {
             delivery_count: self.delivery_count - i16::from(self.state == State::Acquired),
-            due_unix_ms: if planted!(DueTimeNotStored) { 0 } else { self.due_ms },
+            due_unix_ms: if mutation!(DueTimeNotStored) { 0 } else { self.due_ms },
             dead_letter,
             redriven: self.redriven,
         })

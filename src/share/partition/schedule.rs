@@ -3,7 +3,7 @@
 use super::records::{Outcome, Record, State};
 use super::{DUE_MALFORMED, Now, SharePartition};
 use rand::RngExt;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::DeadLetterCause;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl SharePartition {
             Some(key) => self.records.first_of_key(key).is_some_and(|first| first < offset),
             None => self.unkeyed_from.is_some_and(|from| offset >= from),
         };
-        let state = if is_blocked && !planted!(IgnoreKeyOrder) { State::Blocked } else { State::Available };
+        let state = if is_blocked && !mutation!(IgnoreKeyOrder) { State::Blocked } else { State::Available };
         self.records.put(offset, Record { state, ..record });
     }
 

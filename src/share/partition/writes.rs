@@ -5,7 +5,7 @@
 
 use super::records::{Outcome, State};
 use super::{Now, SharePartition, StateWrite, Ticket};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::StateRange;
 use std::mem;
 use std::ops::Range;
@@ -49,7 +49,7 @@ impl Writes {
     }
 
     pub fn truncate(&mut self) {
-        self.is_truncating = !planted!(TruncationNotStored);
+        self.is_truncating = !mutation!(TruncationNotStored);
     }
 
     pub fn is_truncating(&self) -> bool {
@@ -105,7 +105,7 @@ impl SharePartition {
                 push_merged(&mut changes, gap);
             }
             push_merged(&mut changes, StateRange { first: offset, last: offset, state: record.stored() });
-            if planted!(UnblockKeyBeforeCommit) && record.state == State::Committing(Outcome::Finish) {
+            if mutation!(UnblockKeyBeforeCommit) && record.state == State::Committing(Outcome::Finish) {
                 self.remove_finished(offset, record);
             }
             matches!(record.state, State::Committing(_))

@@ -26,7 +26,7 @@
 
 use super::{IoClass, IoCost};
 use crate::shared_gauge::SharedGauge;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -192,7 +192,7 @@ impl Pacer {
             self.queued_copy_bytes = 0;
         }
         let has_background = |within| self.accounts.iter().any(|account| account.was_active(within, now));
-        let is_at_floor = self.rate <= self.floor && !planted!(KeepOldNormalLatency);
+        let is_at_floor = self.rate <= self.floor && !mutation!(KeepOldNormalLatency);
         let counts_as_normal = is_at_floor || !has_background(ACTIVE_FOR);
         let is_probe = self.is_probe();
         let is_delayed =
@@ -203,7 +203,7 @@ impl Pacer {
             self.growth = FAST_GROWTH;
         } else if is_delayed && counts_as_normal {
             self.growth = FAST_GROWTH;
-        } else if is_delayed && !planted!(IgnoreForegroundLatency) {
+        } else if is_delayed && !mutation!(IgnoreForegroundLatency) {
             self.rate /= 2.0;
             self.growth = SLOW_GROWTH;
         } else if !is_high && !is_probe && self.limited_until >= self.window_start {

@@ -10,7 +10,7 @@ use super::super::verification::{CheckedAppendError, TransactionCheck, check_mar
 use super::state_lock::StateGuard;
 use super::{LogState, PartitionLog};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader, TimestampType, TransactionMarker};
 use rookery_raft::ids::LeaderEpoch;
 use smallvec::SmallVec;
@@ -181,7 +181,7 @@ impl PartitionLog {
         let mut producers = state.producers.begin();
         for (header, batch) in &fetched {
             let spans_log_start = log_end == state.local_start && header.last_offset() >= log_end;
-            if header.base_offset < log_end && (!spans_log_start || planted!(RefuseBatchAcrossLogStart)) {
+            if header.base_offset < log_end && (!spans_log_start || mutation!(RefuseBatchAcrossLogStart)) {
                 return Err(AppendError::NotAtLogEnd { base_offset: header.base_offset, log_end });
             }
             let epoch = LeaderEpoch(header.partition_leader_epoch);
@@ -197,7 +197,7 @@ impl PartitionLog {
                 producers.add_mirrored(header, Some(&batch[..]), now_ms);
                 continue;
             }
-            let marker = marker_in(header, batch)?.filter(|_| !planted!(FollowerIgnoresMarkerContent));
+            let marker = marker_in(header, batch)?.filter(|_| !mutation!(FollowerIgnoresMarkerContent));
             producers.add_batch(header, marker, now_ms);
         }
         let changed = producers.finish();
@@ -277,7 +277,7 @@ impl PartitionLog {
         ops.extend(snapshot.iter().flat_map(|s| s.ops.iter().cloned()));
         ops.extend(is_transactional.then_some(StoreOp::RaiseFormat));
         ops.extend(changed.aborted.iter().copied().map(StoreOp::PutAborted));
-        let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !planted!(MarkerWithoutFsync);
+        let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !mutation!(MarkerWithoutFsync);
         let durability = if has_marker { Durability::Fsync } else { state.write_durability };
         let write = StoreWrite { partition: self.id, durability, ops, has_checked_batches: true };
         self.submit_write(state, write, Some(log_end), None)?;

@@ -21,7 +21,7 @@
 use super::{LogRead, LogState, PartitionLog, ReadLimit};
 use crate::error::StorageError;
 use crate::tail_cache::{READ_TTL, ReadVersion};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::Instant;
@@ -71,8 +71,8 @@ impl DiskConsumers {
 
 impl LogState {
     fn read_version(&self) -> ReadVersion {
-        let ignores_truncations = planted!(KeepCachedReadAfterTruncation);
-        let ignores_cleaner = planted!(KeepCachedReadAfterCleaning);
+        let ignores_truncations = mutation!(KeepCachedReadAfterTruncation);
+        let ignores_cleaner = mutation!(KeepCachedReadAfterCleaning);
         ReadVersion {
             log: self.disk_consumers.log,
             truncations: if ignores_truncations { 0 } else { self.truncations },
@@ -154,7 +154,7 @@ mod tests {
     use super::super::tests::{Rig, rig_with};
     use super::*;
     use crate::tail_cache::EvictTail;
-    use rookery_base::planted::{Mistake, plant};
+    use rookery_base::mutation::{Mutation, plant};
 
     const BATCH: usize = 256 << 10;
     const FETCH: ReadLimit = ReadLimit { max_bytes: 4 * BATCH, at_least_one: true };
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_cached_read_does_not_outlive_a_truncation() {
         for (is_mutated, expected_bytes) in [(false, 1000), (true, BATCH)] {
-            let _planted = is_mutated.then(|| plant(Mistake::KeepCachedReadAfterTruncation));
+            let _planted = is_mutated.then(|| plant(Mutation::KeepCachedReadAfterTruncation));
             let rig = rig_with(128 << 20);
             append_to_disk(&rig, 2, BATCH);
             rig.log.read_for_consumer(0, i64::MAX, FETCH, true).unwrap();

@@ -6,7 +6,7 @@ use super::super::log_directory::{LogConfig, LogDirectory};
 use super::super::memory_store::MemoryStore;
 use super::super::tail_cache::TailCache;
 use super::*;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_raft::ids::{ClusterId, DirectoryId, TopicId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -303,7 +303,7 @@ fn a_batch_of_another_epoch_is_noticed_where_it_is_taken_for_a_repair() {
         rig.log.repair(1, 4, &foreign).is_ok()
     };
     assert!(!is_repaired(&rig()));
-    let _planted = plant(Mistake::RepairFromAnotherEpoch);
+    let _planted = plant(Mutation::RepairFromAnotherEpoch);
     let rig = rig();
     assert!(is_repaired(&rig));
     rig.store.commit();

@@ -19,7 +19,7 @@ use super::rebuild::replay_batch;
 use super::{LogRead, LogState, PartitionLog, ReadLimit};
 use crate::batch_header::header_of;
 use crate::{CompactionState, ExportedRange, IoClass, LogCheckpoint, StorageError};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl PartitionLog {
         let state = self.state.lock();
         state.check_range(from)?;
         let committed_end = high_watermark.min(state.synced_end);
-        let end = if planted!(ExportUnstable) { committed_end } else { state.last_stable_offset(committed_end) };
+        let end = if mutation!(ExportUnstable) { committed_end } else { state.last_stable_offset(committed_end) };
         let truncations = state.truncations;
         let completed_steps = state.cleaner.writes - u64::from(state.step_in_flight().is_some());
         drop(state);
@@ -111,7 +111,7 @@ impl PartitionLog {
         producers.take_last_seen(&live);
         producers.take_unchanged_since(end_offset, &live);
         let mut committed: BTreeSet<i64> = producers.open_below(end_offset).collect();
-        for entry in aborted.iter().filter(|entry| entry.marker_offset >= end_offset && !planted!(ExportAbortAsCommit))
+        for entry in aborted.iter().filter(|entry| entry.marker_offset >= end_offset && !mutation!(ExportAbortAsCommit))
         {
             committed.remove(&entry.producer_id);
         }

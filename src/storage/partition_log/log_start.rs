@@ -17,7 +17,7 @@ use crate::error::StorageError;
 use crate::log_store::StoreOp;
 use crate::producer_state::ProducerState;
 use crate::time_index::TimeIndexEntry;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl PartitionLog {
     /// The log start offset, without the advances that are still being written.
     pub fn written_log_start(&self) -> i64 {
         let state = self.state.lock();
-        let unwritten = state.unwritten_start.as_ref().filter(|_| !planted!(ReportUnsyncedLogStart));
+        let unwritten = state.unwritten_start.as_ref().filter(|_| !mutation!(ReportUnsyncedLogStart));
         unwritten.map_or(state.log_start, |start| start.previous)
     }
 
@@ -197,7 +197,7 @@ impl PartitionLog {
         state.check_range(offset)?;
         let read_for =
             Some(ReadFor { version: self.version_in(&state), cleaner_rewrites, deleted: state.local_start..offset });
-        if reads.read_for != read_for && !planted!(UseStaleLogStartReads) {
+        if reads.read_for != read_for && !mutation!(UseStaleLogStartReads) {
             *reads = LogStartReads { read_for, ..LogStartReads::default() };
         }
         let (position, last_counted) = if offset == state.log_end {

@@ -26,7 +26,7 @@ use crate::log_store::StoreOp;
 use crate::mirror_meta::MirrorMeta;
 use crate::tail_cache::EvictTail;
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{
     BatchError, ControlRecordType, RecordBatch, RecordBatchBuilder, RecordBatchHeader, TransactionMarker,
 };
@@ -66,7 +66,7 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Result<i64, AppendError> {
         let log_end = self.offsets().log_end;
-        if planted!(SkipMirrorAbortMarkers) {
+        if mutation!(SkipMirrorAbortMarkers) {
             return Ok(log_end);
         }
         let producers = self.producers();
@@ -86,7 +86,7 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Result<(), StorageError> {
         let state = self.state.lock();
-        let switched_in = state.mirror.switched_in().filter(|_| !planted!(SkipMirrorAbortMarkers));
+        let switched_in = state.mirror.switched_in().filter(|_| !mutation!(SkipMirrorAbortMarkers));
         let Some(switched_in) = switched_in else { return Ok(()) };
         // The epochs are known from the last deleted record on.
         let is_older = |offset: i64| {

@@ -4,7 +4,7 @@ use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
 use crate::batch_header::testing::TestBatch;
 use crate::compaction_model::{EAGER, LIMITS, records_of};
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_protocol::batch::{ControlRecordType, HEADER_BYTES, RecordBatch, RecordBatchBuilder, TransactionMarker};
 use rookery_raft::mirror::{EpochRange, MirrorHistory, Truncation};
 
@@ -105,7 +105,7 @@ fn a_copy_stops_exactly_at_an_invalid_batch() {
 #[test]
 fn a_local_batch_is_no_duplicate_of_a_mirrored_one() {
     for is_mutated in [false, true] {
-        let _planted = is_mutated.then(|| plant(Mistake::KeepForeignProducers));
+        let _planted = is_mutated.then(|| plant(Mutation::KeepForeignProducers));
         let rig = mirror();
         copy(&rig, &[transactional(0, 50), marker(1, true), idempotent(2, 1)]).unwrap();
         on_every_replica(&rig, |rig| {
@@ -133,7 +133,7 @@ fn a_transaction_outlasts_an_unknown_control_batch_and_ends_with_the_switch() {
     let rig = mirror();
     copy(&rig, &[transactional(0, 0), control(1, ControlRecordType::Other(9))]).unwrap();
     on_every_replica(&rig, |rig| {
-        let planted = plant(Mistake::SkipMirrorAbortMarkers);
+        let planted = plant(Mutation::SkipMirrorAbortMarkers);
         assert_eq!(rig.log.abort_open_transactions(MIRRORED, 0), Ok(2));
         assert_eq!(rig.log.last_stable_offset(2), 0);
         drop(planted);

@@ -23,7 +23,7 @@ use super::{LogState, PartitionLog, gap_batch};
 use crate::checksum::{BATCH_PREFIX, batch_crc};
 use crate::{CompactionState, StorageError};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use std::collections::BTreeMap;
@@ -56,12 +56,12 @@ impl CompactionState {
     pub fn awaited_from(self, peer: &PeerBatch, last_offset: i64) -> Option<i64> {
         let may_revive = last_offset < self.resolved_end()
             && peer.state.resolved_end() < self.resolved_end()
-            && !planted!(RepairFromLessCleaned);
+            && !mutation!(RepairFromLessCleaned);
         // This log may have no aborted index entry for it.
         let header = peer.batch.as_ref().and_then(|batch| RecordBatchHeader::parse(batch).ok());
         let needs_marker = last_offset < self.basis_offset
             && header.is_some_and(|header| header.is_transactional() && !header.is_control())
-            && !planted!(RepairWithTransactionalBatch);
+            && !mutation!(RepairWithTransactionalBatch);
         (may_revive || needs_marker).then(|| self.resolved_end().max(last_offset.saturating_add(1)))
     }
 }
@@ -78,7 +78,7 @@ impl LogState {
         let own = self.compaction_state();
         let has_same_history = own.lineage == peer.state.lineage
             && self.holds_basis_of(own)
-            && (self.holds_basis_of(peer.state) || planted!(RepairWithoutBasis));
+            && (self.holds_basis_of(peer.state) || mutation!(RepairWithoutBasis));
         let may_lack_tombstone = (own.resolved_end()..peer.state.horizon).contains(&last_offset);
         has_same_history && !may_lack_tombstone && own.awaited_from(peer, last_offset).is_none()
     }
@@ -144,12 +144,12 @@ impl PartitionLog {
 
         self.update_compaction_state(|own, _| {
             own.horizon = own.horizon.max(peer.state.horizon.min(own.clean_offset));
-            if peer.state.basis_offset > own.basis_offset && !planted!(RepairWithoutBasis) {
+            if peer.state.basis_offset > own.basis_offset && !mutation!(RepairWithoutBasis) {
                 own.basis_offset = peer.state.basis_offset;
                 own.basis_epoch = peer.state.basis_epoch;
             }
         })?;
-        self.state.lock().truncations += u64::from(!planted!(ContinuePassAfterRepair));
+        self.state.lock().truncations += u64::from(!mutation!(ContinuePassAfterRepair));
         let copy = peer.batch.clone().map_or_else(|| empty_batch(last_offset, epoch), Ok)?;
         self.add_copy(&mut run.write, last_offset, &copy)?;
         // If the damaged batch was an abort marker, its index entry must not outlive it.

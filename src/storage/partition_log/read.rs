@@ -8,7 +8,7 @@ use super::super::log_store::StoredBatch;
 use super::super::partition_meta::ClassRange;
 use super::{LogState, PartitionLog};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use std::ops::Range;
 
@@ -66,7 +66,7 @@ impl LogState {
         if offset < log_start || offset > log_end {
             return Err(StorageError::OffsetOutOfRange { offset, log_start, log_end });
         }
-        if offset < self.local_start && !planted!(ReadBelowLocalStart) {
+        if offset < self.local_start && !mutation!(ReadBelowLocalStart) {
             return Err(StorageError::Truncated { new_end: self.local_start });
         }
         Ok(())

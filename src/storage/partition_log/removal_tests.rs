@@ -5,7 +5,7 @@ use super::super::batch_header::header_of;
 use super::super::batch_header::testing::TestBatch;
 use super::tests::{EVERYTHING, Rig, rig_of, rig_with};
 use super::*;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const PRODUCER: i64 = 9;
@@ -93,7 +93,7 @@ fn reads_for_a_log_start_are_repeated_after_a_truncation() {
         rig.log.size_bytes() <= 2000
     };
     assert!(is_size_kept());
-    let _planted = plant(Mistake::UseStaleLogStartReads);
+    let _planted = plant(Mutation::UseStaleLogStartReads);
     assert!(!is_size_kept());
 }
 

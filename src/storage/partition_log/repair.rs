@@ -26,7 +26,7 @@ use crate::error::StorageError;
 use crate::log_store::StoreOp;
 use crate::partition_meta::ClassRange;
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::sync::Arc;
 
 /// Checked copies that are not queued yet. It is valid while `removal` is held.
@@ -68,7 +68,7 @@ impl PartitionLog {
             return Err(wrong("its last offset differs"));
         }
         let epoch = state.epochs.epoch_of(last_offset).map(|epoch| epoch.0);
-        if epoch != Some(header.partition_leader_epoch) && !planted!(RepairFromAnotherEpoch) {
+        if epoch != Some(header.partition_leader_epoch) && !mutation!(RepairFromAnotherEpoch) {
             return Err(wrong("its leader epoch differs"));
         }
         let class_range =

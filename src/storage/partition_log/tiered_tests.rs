@@ -4,7 +4,7 @@ use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
 use crate::batch_header::testing::TestBatch;
 use crate::{ExportedRange, LogCheckpoint};
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_protocol::batch::TransactionMarker;
 
 /// Producer `n` writes offset `n`: 0 is idempotent, 1 commits at 3, 2 aborts at 4, and 5 is open.
@@ -37,7 +37,7 @@ fn an_export_ends_at_the_last_stable_offset() {
     let rig = source();
     let end = |high_watermark| export(&rig, 0, high_watermark).unwrap().map(|range| range.offsets.end);
     assert_eq!([0, 3, 4, 6].map(end), [None, Some(1), Some(2), Some(5)]);
-    let _planted = plant(Mistake::ExportUnstable);
+    let _planted = plant(Mutation::ExportUnstable);
     assert_eq!(end(6), Some(6));
 }
 
@@ -110,7 +110,7 @@ fn a_restarted_leader_appends_the_recorded_markers_once_even_after_a_crash() {
     };
     assert_eq!(outcomes(), [(1, true), (2, false)]);
     for (mistake, wrong) in
-        [(Mistake::ExportAbortAsCommit, vec![(1, true), (2, true)]), (Mistake::RestartWithoutSnapshot, vec![])]
+        [(Mutation::ExportAbortAsCommit, vec![(1, true), (2, true)]), (Mutation::RestartWithoutSnapshot, vec![])]
     {
         let _planted = plant(mistake);
         assert_eq!(outcomes(), wrong);
@@ -120,7 +120,7 @@ fn a_restarted_leader_appends_the_recorded_markers_once_even_after_a_crash() {
 #[test]
 fn a_read_that_local_retention_overtakes_skips_nothing() {
     for is_mutated in [false, true] {
-        let _planted = is_mutated.then(|| plant(Mistake::ReadBelowLocalStart));
+        let _planted = is_mutated.then(|| plant(Mutation::ReadBelowLocalStart));
         let Rig { log, store, .. } = source();
         let reader = log.clone();
         store.clone().before_next_read(move || {
@@ -137,7 +137,7 @@ fn a_read_that_local_retention_overtakes_skips_nothing() {
 #[test]
 fn a_truncation_below_the_local_start_empties_the_log_at_the_log_start() {
     for (is_planted, start) in [(false, 1), (true, 3)] {
-        let _planted = is_planted.then(|| plant(Mistake::TruncationRaisesLogStart));
+        let _planted = is_planted.then(|| plant(Mutation::TruncationRaisesLogStart));
         let log = source().log;
         log.advance_local_start(5, Default::default()).unwrap();
         assert_eq!(log.advance_log_start(1, Default::default()), Ok(0));

@@ -20,7 +20,7 @@ use super::super::producer_state::ProducerState;
 use super::super::verification::VerificationGuard;
 use super::abort_replay::AbortReplay;
 use super::{LogRead, LogState, PartitionLog};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::LeaderEpoch;
 use std::collections::BTreeSet;
@@ -171,7 +171,7 @@ impl PartitionLog {
         };
         // A truncation or a deletion can fail the replay, so these checks come first.
         let state = self.state.lock();
-        if !planted!(ServeBatchesOfDeletedEntries) {
+        if !mutation!(ServeBatchesOfDeletedEntries) {
             state.check_range(offsets.start)?;
             if state.aborted.version() != version {
                 return Ok(None);

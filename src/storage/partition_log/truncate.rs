@@ -13,7 +13,7 @@ use super::super::tiered::LogCheckpoint;
 use super::super::time_index::OpenChunk;
 use super::read::DiskBatch;
 use super::{LogState, Notification, PartitionLog, notify};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -75,9 +75,9 @@ impl PartitionLog {
         if offset >= state.log_end {
             return Ok(state.log_end);
         }
-        let undoes_cleaning = offset < state.cleaner.stored.committed_end && !planted!(TruncateCleanedLog);
+        let undoes_cleaning = offset < state.cleaner.stored.committed_end && !mutation!(TruncateCleanedLog);
         if offset < state.local_start || undoes_cleaning {
-            let offset = if planted!(TruncationRaisesLogStart) { offset } else { offset.min(state.log_start) };
+            let offset = if mutation!(TruncationRaisesLogStart) { offset } else { offset.min(state.log_start) };
             drop(state);
             drop(removal);
             self.truncate_fully_and_start_at(offset, expected)?;
@@ -117,7 +117,7 @@ impl PartitionLog {
         let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
         let snapshot = needs_snapshot.then(|| rebuilt.producers.encode());
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
-        if !planted!(TruncationKeepsAbortedEntries) {
+        if !mutation!(TruncationKeepsAbortedEntries) {
             ops.extend(state.delete_aborted(end..i64::MAX));
         }
         ops.extend(state.delete_unknown_snapshots(end + 1..i64::MAX));
@@ -158,7 +158,7 @@ impl PartitionLog {
         expected: OffsetAndEpoch,
     ) -> Result<(), StorageError> {
         let LogCheckpoint { end_offset: offset, epochs, compaction, producers, .. } = checkpoint;
-        let needs_snapshot = !producers.producers().is_empty() && !planted!(RestartWithoutSnapshot);
+        let needs_snapshot = !producers.producers().is_empty() && !mutation!(RestartWithoutSnapshot);
         let snapshot = needs_snapshot.then(|| producers.encode());
         let _removal = self.removal.lock();
         let mut state = self.state.lock();

@@ -6,7 +6,7 @@
 //! [`LastWrite`], under its `last_seen_ms`.
 
 use super::{ProducerEntry, ProducerState};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::BTreeSet;
 
 /// The last write of a producer without an open transaction.
@@ -92,7 +92,7 @@ impl ProducerState {
     }
 
     fn class_of(&self, id: i64, entry: &ProducerEntry) -> Option<LastWrite> {
-        if entry.transaction_first_offset.is_some() && !planted!(ExpireOpenTransaction) {
+        if entry.transaction_first_offset.is_some() && !mutation!(ExpireOpenTransaction) {
             None
         } else if self.last_marker_offset(id) > entry.last_offset() {
             Some(LastWrite::Marker)

@@ -10,7 +10,7 @@
 //! not have its marker. A truncation rebuilds all of this from a snapshot.
 
 use bytes::{Buf, BufMut};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::map_entry_bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -99,7 +99,7 @@ impl Transactions {
     /// The first offset of the oldest transaction that has no marker below `high_watermark`.
     pub fn first_unstable_offset(&self, high_watermark: i64) -> Option<i64> {
         let next_to_end = self.unreplicated.get(self.replicated_count(high_watermark));
-        let next_to_end = next_to_end.filter(|_| !planted!(StableBeforeMarkerIsReplicated));
+        let next_to_end = next_to_end.filter(|_| !mutation!(StableBeforeMarkerIsReplicated));
         next_to_end.map(|ended| ended.first_unstable_offset).or_else(|| self.first_open_offset())
     }
 
@@ -159,7 +159,7 @@ impl Transactions {
         for _ in 0..input.try_get_u32().ok()? {
             let marker_offset = input.try_get_i64().ok()?;
             let first_unstable_offset = input.try_get_i64().ok()?;
-            if !planted!(SnapshotOmitsUnreplicated) {
+            if !mutation!(SnapshotOmitsUnreplicated) {
                 self.unreplicated.push_back(UnreplicatedMarker { marker_offset, first_unstable_offset });
             }
         }

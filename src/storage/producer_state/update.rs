@@ -7,7 +7,7 @@ use super::{
 use crate::aborted_index::AbortedTransaction;
 use crate::error::AppendError;
 use crate::verification::TransactionCheck;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};
 use std::collections::BTreeMap;
 
@@ -121,7 +121,8 @@ impl<'a> ProducerUpdate<'a> {
                 self.begin_transaction(&mut entry, header, now_ms);
             }
             if header.base_sequence >= 0 {
-                let remembered = if planted!(RememberOneConnection) { BATCHES_IN_FLIGHT } else { BATCHES_PER_PRODUCER };
+                let remembered =
+                    if mutation!(RememberOneConnection) { BATCHES_IN_FLIGHT } else { BATCHES_PER_PRODUCER };
                 if entry.batches.len() == remembered {
                     entry.batches.pop_front();
                 }
@@ -142,7 +143,7 @@ impl<'a> ProducerUpdate<'a> {
     /// its bytes, unless it is damaged. A damaged control batch counts as a marker.
     pub(crate) fn add_mirrored(&mut self, header: &RecordBatchHeader, intact: Option<&[u8]>, now_ms: i64) {
         let marker = intact.and_then(TransactionMarker::parse);
-        if planted!(KeepForeignProducers) {
+        if mutation!(KeepForeignProducers) {
             return self.add_batch(header, marker, now_ms);
         }
         // The source's cleaner may have removed the marker of an empty batch.
@@ -183,7 +184,7 @@ impl<'a> ProducerUpdate<'a> {
 
     fn index_if_aborted(&mut self, marker: Option<TransactionMarker>, first_offset: i64, marker_offset: i64) {
         let Some(TransactionMarker { producer_id, committed: false, .. }) = marker else { return };
-        let others = self.first_open_offset_except(first_offset).filter(|_| !planted!(AbortIgnoresOpenTransactions));
+        let others = self.first_open_offset_except(first_offset).filter(|_| !mutation!(AbortIgnoresOpenTransactions));
         let last_stable_offset = others.unwrap_or(marker_offset + 1);
         self.changed.aborted.push(AbortedTransaction { producer_id, first_offset, marker_offset, last_stable_offset });
     }

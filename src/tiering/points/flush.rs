@@ -8,7 +8,7 @@ use crate::rpc::{Flush, FlushTarget};
 use crate::service::Tiering;
 use futures_util::future::join_all;
 use rookery_base::backoff::Backoff;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,7 +120,7 @@ async fn finish(tiering: &Arc<Tiering>, pending: &mut PendingTargets, deadline: 
 fn drop_covered(image: &MetadataImage, pending: &mut PendingTargets) {
     pending.retain(|id, requested| {
         let is_covered = requested.is_some_and(|(_, target)| target.is_covered_by(image.remote_pointer(*id)));
-        !is_covered && image.is_tiered(id.topic_id) && !planted!(PointBeforeUploads)
+        !is_covered && image.is_tiered(id.topic_id) && !mutation!(PointBeforeUploads)
     });
 }
 

@@ -33,7 +33,7 @@ use inventory::Inventory;
 use parking_lot::Mutex;
 use rookery_api::{BucketState, SweepStatus, TopicRestoreState};
 use rookery_base::backoff::Backoff;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_raft::tiering::ObjectId;
@@ -175,7 +175,7 @@ async fn raise_floor(tiering: &Arc<Tiering>) -> Result<Option<Arc<MetadataImage>
     }
     let retired = names.iter().filter(|name| !point::is_kept(&owner, name)).map(PointName::key).collect();
     bucket.delete(retired).await?;
-    Ok(Some(if planted!(SweepIgnoresFloor) { image } else { floor_image }))
+    Ok(Some(if mutation!(SweepIgnoresFloor) { image } else { floor_image }))
 }
 
 /// The next floor among `kept`, which is ascending. Clocks can be wrong, so a point that is dated

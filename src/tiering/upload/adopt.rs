@@ -22,7 +22,7 @@ use super::on_disk;
 use super::survey::Survey;
 use super::transfer::Transfer;
 use crate::error::TieringError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::{ObjectId, RemotePointer};
 use rookery_remote::intact;
@@ -93,7 +93,7 @@ impl<'a> Adoption<'a> {
             let found = whole.pointer(id);
             let start = found.log_start.max(log_start);
             let choice = |manifest, end| Choice { manifest, written: id.generation, log_start: start, end };
-            if planted!(AdoptByOffsetAndEpoch) {
+            if mutation!(AdoptByOffsetAndEpoch) {
                 let has_epoch = self.log.epoch_of(found.end - 1) == Some(found.last_epoch);
                 if has_epoch && (local_start..=log_end).contains(&found.end) {
                     return Ok(choice(whole, found.end));

@@ -12,7 +12,7 @@ use super::Uploader;
 use super::survey::Survey;
 use futures_util::{StreamExt, stream};
 use rookery_base::backoff::Backoff;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::{Kind, Work};
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::{ObjectId, RemotePointer};
@@ -53,7 +53,7 @@ impl Findings {
         let listed = object_sizes(bucket, partition).await?;
         let generation = listed.keys().map(|id| id.generation).rfind(|it| *it < GENERATION_MAX).unwrap_or(0);
         let mut findings = Self { generation, ..Self::default() };
-        let Some(pointer) = pointer().filter(|_| !planted!(TrustUploadedObjects)) else { return Ok(findings) };
+        let Some(pointer) = pointer().filter(|_| !mutation!(TrustUploadedObjects)) else { return Ok(findings) };
         match Manifest::read(bucket, partition, pointer.manifest).await {
             Ok(manifest) => findings.lost = manifest.lost(bucket, &listed).await?,
             Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. }) => {

@@ -9,7 +9,7 @@ use crate::controller::cluster_control::{ClusterControl, end_of_maintenance, mai
 use crate::controller::{Batch, ControllerError};
 use crate::ids::{NodeId, TopicPartition};
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Cause, StateTable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ impl StopCheck {
         let voters = image.cluster.voters();
         let is_voter = voters.iter().any(|voter| voter.id.node_id == broker);
         image.cluster.broker(broker).ok_or(ControllerError::BrokerIdNotRegistered(broker))?;
-        let others = brokers_in_maintenance(image).filter(|_| !planted!(StopCheckIgnoresMaintenance));
+        let others = brokers_in_maintenance(image).filter(|_| !mutation!(StopCheckIgnoresMaintenance));
         let stopping: BTreeSet<NodeId> = others.chain([broker]).collect();
 
         let remains = |id: &NodeId| {

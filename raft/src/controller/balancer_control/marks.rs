@@ -8,7 +8,7 @@ use super::MoveReason;
 use crate::controller::{Batch, ControllerError, PartitionReassignment};
 use crate::ids::{NodeId, TopicIdPartition};
 use crate::image::{MetadataImage, PartitionRegistration};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Cause, MetadataRecord, ReplicaList, StateTable};
 use serde::{Deserialize, Serialize};
 
@@ -122,7 +122,7 @@ pub(in crate::controller) fn overrides<'r>(
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     let mut cancels_plan = false;
-    for reassignment in accepted.filter(|_| !planted!(OperatorDoesNotOverride)) {
+    for reassignment in accepted.filter(|_| !mutation!(OperatorDoesNotOverride)) {
         let Some(topic_id) = image.topics.id_of(&reassignment.partition.topic) else { continue };
         let id = TopicIdPartition { topic_id, partition: reassignment.partition.partition };
         if let Some(mark) = running_move(image, id) {

@@ -8,7 +8,7 @@ use crate::controller::reassignment::checked_replicas;
 use crate::controller::{Batch, ControllerError, Election, Fitness};
 use crate::ids::{NodeId, TopicIdPartition};
 use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Cause, MetadataRecord, ReplicaList};
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ impl PartitionControl<'_> {
     ) -> Result<MoveMark, ControllerError> {
         let id = proposed.partition;
         let (topic, partition) = find(image, id)?;
-        if partition.partition_epoch != proposed.partition_epoch && !planted!(SkipPartitionEpochOfMove) {
+        if partition.partition_epoch != proposed.partition_epoch && !mutation!(SkipPartitionEpochOfMove) {
             return Err(conflict(topic, id, "has changed since the plan was made"));
         }
         let to = ReplicaList::from(&proposed.target[..]);

@@ -7,7 +7,7 @@ use crate::controller::{
 };
 use crate::ids::{BrokerEpoch, NodeId};
 use crate::image::{BrokerRegistration, MetadataImage};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Cause, FenceReason, MetadataRecord};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl ClusterControl {
         if request.applied_offset >= batch.image().offset {
             session.caught_up = Some(now);
         }
-        let is_caught_up = request.applied_offset >= broker.registered_at || planted!(UnfenceBeforeCaughtUp);
+        let is_caught_up = request.applied_offset >= broker.registered_at || mutation!(UnfenceBeforeCaughtUp);
         if !is_caught_up {
             self.log_reports.note_starting(id, now);
         }
@@ -110,7 +110,7 @@ impl ClusterControl {
         let after = batch.preview(&records)?;
         let ids: Vec<NodeId> = brokers.iter().map(|(id, _)| *id).collect();
         records.extend(self.change_partitions(&after, &ids, |_, partition, builder| {
-            let leaving = partition.isr.iter().filter(|id| ids.contains(id) && !planted!(FenceKeepsIsr));
+            let leaving = partition.isr.iter().filter(|id| ids.contains(id) && !mutation!(FenceKeepsIsr));
             Some(leaving.fold(builder, |builder, id| builder.leave_isr(*id)))
         }));
         let partitions = records.len() - brokers.len();

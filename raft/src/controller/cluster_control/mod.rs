@@ -45,7 +45,7 @@ use super::{
 use crate::ids::{BrokerEpoch, DirectoryId, MetadataOffset, NodeId};
 use crate::image::tiering_configs::BucketSettings;
 use crate::image::{BrokerRegistration, MetadataImage};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{Directory, DiskReport, MetadataRecord, PartitionRegistration, StateTable};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -195,7 +195,7 @@ impl ClusterControl {
             // A stalled leader without a replacement stays: having no leader would be no better.
             true if disk.stalled && !leads => Suitability::Unable,
             true if disk.blocks_appends() => Suitability::ReadOnly,
-            true if maintenance_deadline(image, id).is_some() && !planted!(MaintenanceKeepsLeaders) => {
+            true if maintenance_deadline(image, id).is_some() && !mutation!(MaintenanceKeepsLeaders) => {
                 Suitability::LastResort
             }
             true if self.is_impaired(image, id) => Suitability::LastResort,
@@ -225,7 +225,7 @@ impl ClusterControl {
         epoch: BrokerEpoch,
     ) -> Result<&Arc<BrokerRegistration>, ControllerError> {
         let broker = image.cluster.broker(id).ok_or(ControllerError::BrokerIdNotRegistered(id))?;
-        if broker.epoch() != epoch && !planted!(SkipBrokerEpochCheck) {
+        if broker.epoch() != epoch && !mutation!(SkipBrokerEpochCheck) {
             return Err(ControllerError::StaleBrokerEpoch { id, current: broker.epoch(), given: epoch });
         }
         Ok(broker)

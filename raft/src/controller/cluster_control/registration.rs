@@ -9,7 +9,7 @@ use crate::controller::{
 use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::config_def::CORDONED_LOG_DIRS;
 use crate::image::{BrokerRegistration, MetadataImage};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{
     Cause, ConfigResource, Directory, DirectoryState, MetadataRecord, PartitionRegistration, RegisterBroker,
 };
@@ -65,9 +65,9 @@ impl ClusterControl {
         let home = home_directory(&request.directories);
         records.extend(self.change_replicas_of(&after, request.id, |partition, builder| {
             let builder = replica_after_registration(partition, request.id, &request.directories, home, builder);
-            Some(if planted!(RegistrationKeepsIsr) { builder } else { builder.leave_isr(request.id) })
+            Some(if mutation!(RegistrationKeepsIsr) { builder } else { builder.leave_isr(request.id) })
         }));
-        if !planted!(UnsyncedCounts) {
+        if !mutation!(UnsyncedCounts) {
             let after = batch.preview(&records)?;
             records.extend(
                 self.change_listed(&after, request.id, &request.in_doubt, |_, builder| {
@@ -138,7 +138,7 @@ impl ClusterControl {
                 _ => replica_after_registration(partition, id, &request.directories, home, builder).bump_leader_epoch(),
             };
             let reopened = request.reopened.contains(&recorded) && partition.leader == id;
-            Some(if reopened && !planted!(ReopenedLeaderKeepsEpoch) { builder.bump_leader_epoch() } else { builder })
+            Some(if reopened && !mutation!(ReopenedLeaderKeepsEpoch) { builder.bump_leader_epoch() } else { builder })
         });
         records.extend(changes);
         let after = batch.preview(&records)?;
@@ -206,10 +206,10 @@ fn replica_after_registration<'a>(
     match state_of(directories, recorded) {
         Some(DirectoryState::Online) => builder,
         Some(DirectoryState::Offline) => builder.leave_isr(id),
-        Some(DirectoryState::LogLost) if planted!(LogLostCounts) => builder,
+        Some(DirectoryState::LogLost) if mutation!(LogLostCounts) => builder,
         Some(DirectoryState::LogLost) => builder.log_lost(id),
         // The disk was replaced: the log is gone, and the replica starts empty in `home`.
-        None if planted!(WipedDirectoryCounts) => builder.leave_isr(id).directory(id, home),
+        None if mutation!(WipedDirectoryCounts) => builder.leave_isr(id).directory(id, home),
         None => builder.wiped(id).directory(id, home),
     }
 }

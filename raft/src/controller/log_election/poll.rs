@@ -15,7 +15,7 @@ use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Election, Winner};
 use crate::ids::{DirectoryId, NodeId, TopicIdPartition};
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{PartitionRegistration, ReplicaList};
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ impl<'a> Poll<'a> {
     /// brokers that are down.
     fn wait(&self, skips_absent: bool) -> Duration {
         match () {
-            () if planted!(ElectionDoesNotWait) => Duration::ZERO,
+            () if mutation!(ElectionDoesNotWait) => Duration::ZERO,
             () if !self.expected.is_empty() => WAIT_FOR_RUNNING,
             () if self.is_complete || skips_absent => Duration::ZERO,
             () => WAIT_FOR_ABSENT,

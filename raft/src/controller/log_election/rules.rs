@@ -14,7 +14,7 @@
 use super::LogSummary;
 use crate::controller::Suitability;
 use crate::ids::{LeaderEpoch, NodeId};
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::{PartitionRegistration, ReplicaList};
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -49,13 +49,13 @@ impl<'a> Comparison<'a> {
     }
 
     fn is_current_at(&self, log: &LogSummary, offset: i64) -> bool {
-        log.is_current_at(offset, self.unclean_epoch) || planted!(DiscardedHistoryCounts)
+        log.is_current_at(offset, self.unclean_epoch) || mutation!(DiscardedHistoryCounts)
     }
 
     fn lacks_committed(&self, replica: &Replica<'_>) -> bool {
         let mut logs = self.replicas.iter().map(|other| other.log);
         logs.any(|log| self.is_current_at(log, log.high_watermark) && replica.log.lacks_committed_of(log))
-            && !planted!(ElectionIgnoresHighWatermarks)
+            && !mutation!(ElectionIgnoresHighWatermarks)
     }
 
     fn is_rolled_back(&self, member: &Replica<'_>) -> bool {
@@ -84,11 +84,11 @@ impl<'a> Comparison<'a> {
 
     /// The winner by rules 2 and 3.
     pub fn clean_winner(&self) -> Option<NodeId> {
-        if planted!(ElectionIgnoresLogEnds) {
+        if mutation!(ElectionIgnoresLogEnds) {
             return self.eligible().next().map(|member| member.id);
         }
         let winner = best(self.eligible())?;
-        if planted!(ElectionRanksAllReplicas) {
+        if mutation!(ElectionRanksAllReplicas) {
             return self.unclean_winner().map(|replica| replica.id);
         }
         let longer = self.available().filter(|other| {

@@ -9,7 +9,7 @@ use crate::controller::cluster_control::ClusterControl;
 use crate::controller::{Batch, ControllerError};
 use crate::ids::TopicId;
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::mirror::limits::check_promotion_size;
 use crate::record::mirror::{Mirror, MirrorPhase, MirrorRecord, SwitchKind, TopicState};
 use crate::record::{Cause, MetadataRecord};
@@ -67,7 +67,7 @@ impl<'i> JointEdit<'i> {
     ) -> Result<(), ControllerError> {
         let leaving: BTreeSet<_> =
             self.edits.values().filter(|edit| edit.cancels_promotion()).map(|edit| edit.topic.id).collect();
-        if !leaving.is_empty() && !planted!(SplitPromotion) {
+        if !leaving.is_empty() && !mutation!(SplitPromotion) {
             for mut edit in self.promoted_together(&leaving)? {
                 edit.mirrored.state = TopicState::Mirroring;
                 self.edits.insert(edit.topic.id, edit);
@@ -110,7 +110,7 @@ pub(super) fn switch(
     }
     let joint = JointEdit::new(&image, name, edits)?;
     if let Some(omitted) = joint.promoted_together(&revisions.keys().copied().collect())?.first()
-        && !planted!(SplitPromotion)
+        && !mutation!(SplitPromotion)
     {
         return Err(omitted.refusal("the other topics of its promotion cannot switch without it"));
     }

@@ -7,7 +7,7 @@ use super::stamps::submit;
 use super::*;
 use crate::ids::TopicId;
 use crate::mirror::{EpochRange, MirrorHistory, WriteMode};
-use crate::planted::Mutation;
+use crate::mutation::Mutation;
 use crate::schemas::SchemasCommand;
 use crate::tiering::*;
 

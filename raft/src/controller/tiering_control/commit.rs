@@ -8,7 +8,7 @@ use crate::controller::tiering_control::command::{COMMITS_MAX, PointerCommit};
 use crate::controller::{Batch, ControllerError};
 use crate::ids::NodeId;
 use crate::image::MetadataImage;
-use crate::planted::planted;
+use crate::mutation::mutation;
 use crate::record::tiering::{RemotePointer, TieringRecord};
 use crate::record::{Cause, MetadataRecord};
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ pub(super) fn apply(
         let topic = image.topics.by_id(id.topic_id).ok_or(ControllerError::UnknownTopicId)?;
         let old = topic.partition(id.partition).ok_or(ControllerError::UnknownTopicOrPartition)?;
         let is_leader = old.leader == broker && old.leader_epoch == commit.leader_epoch;
-        if !is_leader && !planted!(PointerFromDeposedLeader) {
+        if !is_leader && !mutation!(PointerFromDeposedLeader) {
             return Err(ControllerError::FencedLeaderEpoch);
         }
         check_successor(&image, commit)?;
@@ -57,11 +57,11 @@ pub(super) fn apply(
 
 fn check_successor(image: &MetadataImage, commit: &PointerCommit) -> Result<(), ControllerError> {
     let since = image.tiered_since(commit.partition.topic_id).ok_or(ControllerError::InvalidUpdateVersion)?;
-    if commit.read_at < since && !planted!(PointerFromEarlierTiering) {
+    if commit.read_at < since && !mutation!(PointerFromEarlierTiering) {
         return Err(ControllerError::InvalidUpdateVersion);
     }
     let old = image.remote_pointer(commit.partition);
-    if old.map(|old| old.manifest) != commit.previous && !planted!(PointerReplacesUnread) {
+    if old.map(|old| old.manifest) != commit.previous && !mutation!(PointerReplacesUnread) {
         return Err(ControllerError::InvalidUpdateVersion);
     }
     let new = &commit.pointer;
@@ -71,7 +71,7 @@ fn check_successor(image: &MetadataImage, commit: &PointerCommit) -> Result<(), 
         Some(old) if new.manifest == old.manifest => *new == RemotePointer { log_start: new.log_start, ..*old },
         Some(old) => new.end >= old.end && new.manifest.generation > old.manifest.generation,
     };
-    if !advances && !planted!(PointerMovesBack) {
+    if !advances && !mutation!(PointerMovesBack) {
         return Err(invalid("a commit needs a new generation, and cannot lower the log start or the end"));
     }
     check_range(new)

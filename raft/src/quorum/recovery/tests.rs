@@ -3,7 +3,7 @@
 use super::*;
 use crate::ids::{DirectoryId, IncarnationId, PartitionEpoch, QuorumNodeId, TopicId};
 use crate::mirror::{Mirror, MirrorPhase, MirrorRecord, MirrorSpec};
-use crate::planted::Mutation;
+use crate::mutation::Mutation;
 use crate::quorum::types::Decision;
 use crate::quorum::{MemoryDisk, MemorySnapshots};
 use crate::record::{Address, ConfigResource, MetadataRecord, RegisterBroker, StateTable, encode_records};

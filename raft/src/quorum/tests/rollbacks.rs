@@ -3,7 +3,7 @@
 use super::*;
 use crate::history::Ancestry;
 use crate::ids::TermId;
-use crate::planted::Mutation;
+use crate::mutation::Mutation;
 use crate::quorum::recovery::{Rewrite, StoredMetadata};
 use crate::quorum::types::VoteValue;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -5,7 +5,7 @@
 //! the member reports it, and accepts the previous epoch until the member uses the current one.
 
 use super::member::{Assignment, Partitions};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 
 /// After this many responses with one assignment, assume that the member has received it.
 const RESPONSES_UNTIL_ASSUMED: u8 = 4;
@@ -30,7 +30,7 @@ impl Delivery {
     }
 
     pub fn must_repeat_assignment(self) -> bool {
-        !self.is_reported && !planted!(SendPartitionsOnlyOnce)
+        !self.is_reported && !mutation!(SendPartitionsOnlyOnce)
     }
 
     /// Whether the member has reported its assignment, or is assumed to have it. This matters

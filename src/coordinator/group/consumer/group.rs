@@ -16,7 +16,7 @@ use crate::group::rebalances::Cause;
 use crate::group::records::group_key_bytes;
 use crate::group::summary::Subscription;
 use crate::group::types::{GroupId, LeftMember, MemberId, MemberIdentity};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::TopicIdPartition;
 use std::time::Duration;
@@ -287,7 +287,7 @@ impl ModernGroup for ConsumerGroup {
             topic.partitions.iter().map(move |offset| TopicIdPartition { topic_id, partition: offset.partition })
         });
         let was_held = |partition| {
-            member.current.held_since(partition).is_some_and(|since| since <= epoch) || planted!(CommitMovedPartition)
+            member.current.held_since(partition).is_some_and(|since| since <= epoch) || mutation!(CommitMovedPartition)
         };
         if epoch == member.current.epoch || (epoch < member.current.epoch && partitions.all(was_held)) {
             return Ok(());
@@ -309,7 +309,7 @@ impl ModernGroup for ConsumerGroup {
     }
 
     fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
-        if planted!(LoadGroupWithoutTimers) {
+        if mutation!(LoadGroupWithoutTimers) {
             return;
         }
         for id in &self.roster.members().keys().cloned().collect::<Vec<_>>() {

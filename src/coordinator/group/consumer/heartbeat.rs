@@ -10,7 +10,7 @@ use crate::group::types::MemberId;
 use crate::group::{GroupCoordinator, GroupShard, GroupState};
 use crate::{CoordinatorLog, Now, ShardOutput};
 use rand::RngExt;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::consumer_group_heartbeat::{self as wire, TopicPartitions};
@@ -137,7 +137,7 @@ impl ConsumerGroup {
         let is_unchanged = heartbeat.applied_to(&member.metadata) == member.metadata
             && (owned.is_none() || member.current.revoking.is_empty());
         let is_current = heartbeat.epoch > 0 && heartbeat.epoch == member.current.epoch;
-        if !(is_current && (is_unchanged || planted!(DropHeartbeatChange))) {
+        if !(is_current && (is_unchanged || mutation!(DropHeartbeatChange))) {
             return None;
         }
         if owned.is_some_and(|owned| owned.iter().eq(member.current.assigned.keys())) {

@@ -21,7 +21,7 @@ use crate::group::records::{GroupChange, GroupMetadata, StoredMember, encoded_gr
 use crate::group::types::{HeartbeatRequest, MemberId};
 use crate::{CoordinatorError, Now, ShardOutput};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::data::ConsumerProtocolAssignment;
 use rookery_raft::image::MetadataImage;
@@ -146,7 +146,7 @@ impl ConsumerGroup {
                 classic: Some(ClassicMetadata { session_timeout_ms: member.session_timeout_ms, protocols }),
                 ..metadata
             };
-            let revoking = owned.difference(&assigned).filter(|_| !planted!(UpgradeWithoutRevocations));
+            let revoking = owned.difference(&assigned).filter(|_| !mutation!(UpgradeWithoutRevocations));
             let current = Assignment {
                 epoch,
                 previous_epoch: epoch,

@@ -11,7 +11,7 @@ use crate::group::modern::{
 };
 use crate::group::types::{GroupId, JoinProtocol, MemberId};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::consumer_group_current_member_assignment_value::TopicPartitions;
 use rookery_protocol::messages::data::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
@@ -248,7 +248,7 @@ fn decode_current(value: &CurrentValue) -> Assignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: decode(&value.assigned_partitions),
-        revoking: if planted!(LoadWithoutRevocations) {
+        revoking: if mutation!(LoadWithoutRevocations) {
             BTreeMap::new()
         } else {
             decode(&value.partitions_pending_revocation)

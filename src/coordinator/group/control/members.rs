@@ -21,7 +21,7 @@ use crate::group::types::{FetchTopic, GroupId, JoinGroupRequest, JoinProtocol, M
 use crate::group::{FetchingConsumer, GroupShard};
 use crate::{CoordinatorError, Now};
 use bytes::{Buf, Bytes};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::shorten;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::Message;
@@ -138,7 +138,7 @@ impl Control {
         holder.stage = ClassicStage::Joined;
         holder.active_at = now.monotonic;
         holder.lists_partitions = lists.contains(&Some(true));
-        if !holder.lists_partitions && (lists.contains(&Some(false)) || planted!(TrustEagerRejoin)) {
+        if !holder.lists_partitions && (lists.contains(&Some(false)) || mutation!(TrustEagerRejoin)) {
             self.end_holder(member_id, MemberProgress::Released);
         }
     }
@@ -366,7 +366,7 @@ impl GroupShard {
                     && current.is_some_and(|current| current.offset != it.offset)
             })
         });
-        if !changes_guarded || planted!(CommitUndoesMove) {
+        if !changes_guarded || mutation!(CommitUndoesMove) {
             return Ok(());
         }
         Err(if commit.generation < 0 {

@@ -20,7 +20,7 @@ use crate::group::modern::fields_key;
 use crate::group::{GroupId, GroupShard};
 use crate::{CoordinatorRecord, DecodeError, ShardOutput};
 use bytes::{Buf, BufMut, Bytes};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{TopicId, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl Controls {
         let Some(mut key) = record.key.strip_prefix(&CONTROL.to_be_bytes()) else { return Ok(false) };
         let malformed = || DecodeError::Malformed { record_type: CONTROL, reason: "it is truncated".to_owned() };
         let id = text(&mut key).ok_or_else(malformed)?;
-        let Some(value) = record.value.as_deref().filter(|_| !planted!(ForgetPause)) else {
+        let Some(value) = record.value.as_deref().filter(|_| !mutation!(ForgetPause)) else {
             self.0.remove(&id);
             return Ok(true);
         };

@@ -9,7 +9,7 @@ use crate::group::records::OffsetAndMetadata;
 use crate::group::timer_key::TimerKey;
 use crate::group::types::{GroupId, MemberIdentity};
 use crate::{Now, ShardOutput};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::TopicPartition;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -150,7 +150,7 @@ impl GroupShard {
                 holder.emptied();
             }
             let refuses = holder.rounds > ROUNDS_MAX && now.monotonic >= control.since + 2 * control.timeout;
-            if member.has_revoked || planted!(MoveBeforeRelease) {
+            if member.has_revoked || mutation!(MoveBeforeRelease) {
                 ended.push((member_id.clone(), MemberProgress::Released));
             } else if now.monotonic >= holder.active_at + control.timeout || refuses {
                 tracing::info!(group = &**id, member = &**member_id, "member removed: did not release its partitions");

@@ -13,7 +13,7 @@ use crate::group::{GroupCoordinator, GroupShard};
 use crate::{Access, CoordinatorLog, Now, ShardOutput};
 use futures_util::future::join_all;
 use rand::RngExt;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -215,7 +215,7 @@ impl GroupShard {
         if !fits_in_key(id) || !fits_in_key(&copied.metadata) {
             return Err(Conflict::Refused("the group id or an offset's metadata is too long".to_owned()));
         }
-        let leader_epoch = if planted!(KeepCommittedEpochs) { copied.leader_epoch } else { -1 };
+        let leader_epoch = if mutation!(KeepCommittedEpochs) { copied.leader_epoch } else { -1 };
         let new =
             CommittedPartition { partition, offset: copied.offset, leader_epoch, metadata: copied.metadata.clone() };
         let is_new_group = !self.groups.contains(id);

@@ -4,7 +4,7 @@ use super::*;
 use crate::group::modern::fixture::Fixture;
 use crate::group::share::{LoadState, SharePartitionKey, StateEnd, WriteState};
 use crate::group::{FetchTopic, GroupRequest, GroupResponse, OffsetFetchRequest, bench};
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::ConsumerGroupHeartbeatRequest;
 use rookery_raft::controller::{CommandResponse, ControllerCommand};
@@ -181,7 +181,7 @@ fn a_copied_offset_keeps_its_metadata_but_not_its_leader_epoch() {
         topics[0].partitions[0].leader_epoch
     };
     assert_eq!(copied_epoch(), -1);
-    let _planted = plant(Mistake::KeepCommittedEpochs);
+    let _planted = plant(Mutation::KeepCommittedEpochs);
     assert_eq!(copied_epoch(), 9);
 }
 

@@ -7,7 +7,7 @@
 //! intervals hit it far more often.
 
 use super::CurrentAssignment;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -55,6 +55,6 @@ impl Acknowledgement {
                 self.is_restarted = true;
             }
         }
-        is_over || planted!(RevokeBeforeAcknowledgement)
+        is_over || mutation!(RevokeBeforeAcknowledgement)
     }
 }

@@ -9,7 +9,7 @@
 //! A member *holds* its assigned and its revoking units. It receives only units that are free.
 
 use super::GroupError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,7 @@ impl<U: Ord + Copy> CurrentAssignment<U> {
     pub fn check_epoch(&self, epoch: i32, owned: Option<&BTreeSet<U>>) -> Result<(), GroupError> {
         let holds_all = |owned: &BTreeSet<U>| owned.iter().all(|unit| self.held_since(*unit).is_some());
         let is_retry = epoch < self.epoch && epoch == self.previous_epoch && owned.is_some_and(holds_all);
-        if epoch == 0 || epoch == self.epoch || (is_retry && !planted!(FenceAfterLostResponse)) {
+        if epoch == 0 || epoch == self.epoch || (is_retry && !mutation!(FenceAfterLostResponse)) {
             return Ok(());
         }
         let message = format!("The member epoch is {}, not {epoch}. Drop the assignment and rejoin.", self.epoch);
@@ -71,7 +71,7 @@ impl<U: Ord + Copy> CurrentAssignment<U> {
         is_free: impl Fn(U) -> bool,
     ) -> Option<Self> {
         let uses_any = |units: &BTreeMap<U, i32>| units.keys().any(|unit| owned.is_none_or(|all| all.contains(unit)));
-        if uses_any(&self.revoking) && !planted!(ReleaseBeforeRevocation) {
+        if uses_any(&self.revoking) && !mutation!(ReleaseBeforeRevocation) {
             return None;
         }
         let (assigned, surplus): (BTreeMap<U, i32>, BTreeMap<U, i32>) =
@@ -82,7 +82,7 @@ impl<U: Ord + Copy> CurrentAssignment<U> {
         } else {
             next.epoch = target_epoch;
             for &unit in target.iter().filter(|unit| !self.assigned.contains_key(unit)) {
-                if self.revoking.contains_key(&unit) || is_free(unit) || planted!(AssignHeldPartition) {
+                if self.revoking.contains_key(&unit) || is_free(unit) || mutation!(AssignHeldPartition) {
                     next.assigned.insert(unit, target_epoch);
                 } else {
                     next.is_waiting = true;

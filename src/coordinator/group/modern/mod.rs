@@ -58,7 +58,7 @@ use super::offset_rules::Committer;
 use super::summary::Subscription;
 use super::types::{GroupId, LeftMember, MemberId, MemberIdentity};
 use crate::{Access, CoordinatorError};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::MetadataImage;
 use siphasher::sip::SipHasher13;
@@ -201,7 +201,7 @@ pub(super) trait ModernGroup: Any + Debug + Send + Sync {
 /// The [`Access`] of a heartbeat. Its response waits for earlier records, because even a heartbeat
 /// that writes nothing may repeat an assignment that is not committed yet.
 pub(super) fn heartbeat_access() -> Access {
-    if planted!(AssignBeforeCommit) { Access::Read } else { Access::Heartbeat }
+    if mutation!(AssignBeforeCommit) { Access::Read } else { Access::Heartbeat }
 }
 
 /// A hash of the ids and partition counts of the `topics` that exist, or 0 if none does (KIP-1101).

@@ -6,7 +6,7 @@
 //! assignment.
 
 use super::{AssignmentSchedule, GroupContext, GroupTimer, partition_count};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{MetadataOffset, TopicName};
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(in crate::group) enum Computation {
 impl Progress {
     /// Whether members, subscriptions or the image changed since [`Self::starts_epoch`].
     pub fn has_changes(&self, cx: &GroupContext<'_>) -> bool {
-        self.needs_new_epoch || (self.hashed_image != Some(cx.image.offset) && !planted!(IgnoreTopicChanges))
+        self.needs_new_epoch || (self.hashed_image != Some(cx.image.offset) && !mutation!(IgnoreTopicChanges))
     }
 
     /// Takes the changes, and returns whether they require a new group epoch.

@@ -25,7 +25,7 @@ use super::mirrored::Origin;
 use super::records::{OFFSET_BYTES, OffsetAndMetadata};
 use super::{GroupCoordinator, GroupId, GroupShard};
 use crate::{Access, CoordinatorError, CoordinatorLog, Now, ShardOutput};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::{MetadataImage, TopicImage};
 
@@ -42,7 +42,7 @@ pub fn pending_point(image: &MetadataImage) -> Option<&str> {
 impl<L: CoordinatorLog> GroupCoordinator<L> {
     /// One page of a partition of `__consumer_offsets`. A cursor stays valid across failovers.
     pub async fn capture_groups(&self, partition: i32, from: Cursor) -> Result<Captured, CoordinatorError> {
-        let access = if planted!(CaptureUncommittedOffsets) { Access::Read } else { Access::StableRead };
+        let access = if mutation!(CaptureUncommittedOffsets) { Access::Read } else { Access::StableRead };
         self.runtime.call(partition, access, move |shard, _, _| shard.capture(from)).await
     }
 
@@ -98,7 +98,7 @@ impl GroupShard {
 
     fn import(&mut self, now: Now, point: &str, page: SavedPage, out: &mut Out) -> Result<(), CoordinatorError> {
         let image = self.image.clone();
-        if pending_point(&image) != Some(point) && !planted!(ImportGroupsLate) {
+        if pending_point(&image) != Some(point) && !mutation!(ImportGroupsLate) {
             return Err(CoordinatorError::InvalidRequest);
         }
         for saved in page.offsets {

@@ -7,7 +7,7 @@ use crate::group::bench::{self, Bench};
 use crate::group::modern::fixture::Fixture;
 use crate::group::share::{LoadState, LoadedState, SharePartitionKey, StateEnd, StateRange, WriteState};
 use crate::group::{GroupConfig, GroupRequest};
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_base::state_budget::{StateBudget, StateKind};
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::delta::MetadataDelta;
@@ -138,7 +138,7 @@ fn positions_are_clamped_to_the_remote_end() {
     assert_eq!(restored(0, 4, 50), (50, -1));
     assert_eq!(restored(0, 3, 40), (40, -1));
     assert_eq!(restored(1, 3, 50), (0, -1));
-    let _planted = plant(Mistake::RestoreOffsetsAboveTheEnd);
+    let _planted = plant(Mutation::RestoreOffsetsAboveTheEnd);
     assert_eq!(restored(0, 3, 40), (50, 3));
 }
 
@@ -150,7 +150,7 @@ fn a_delayed_import_is_refused() {
     bench.request(GroupRequest::DeleteGroups(vec!["g".into()])).unwrap();
     assert_eq!(import(&mut bench, &pages), Err(CoordinatorError::InvalidRequest));
     assert_eq!(bench.fetch("g", "a", 0), -1);
-    let _planted = plant(Mistake::ImportGroupsLate);
+    let _planted = plant(Mutation::ImportGroupsLate);
     assert_eq!(import(&mut bench, &pages), Ok(()));
 }
 
@@ -179,7 +179,7 @@ async fn clients_wait_for_the_import() {
     let commit = || coordinator.offset_commit(commit_request(&source, "g", 5), 9);
     assert_eq!(commit().await, Err(ErrorCode::CoordinatorLoadInProgress));
     assert_eq!(coordinator.import_groups(0, POINT.into(), SavedPage::default()).await, Ok(()));
-    let planted = plant(Mistake::ServeGroupsBeforeImport);
+    let planted = plant(Mutation::ServeGroupsBeforeImport);
     assert!(commit().await.is_ok());
     drop(planted);
     coordinator.runtime.set_image(&source.image);
@@ -194,7 +194,7 @@ async fn a_capture_waits_for_the_commit() {
     log.hold_high_watermark(0, true);
     assert!(timeout(wait, coordinator.offset_commit(commit_request(&source, "g", 5), 9)).await.is_err());
     assert!(timeout(wait, coordinator.capture_groups(0, Cursor::default())).await.is_err());
-    let _planted = plant(Mistake::CaptureUncommittedOffsets);
+    let _planted = plant(Mutation::CaptureUncommittedOffsets);
     assert_eq!(coordinator.capture_groups(0, Cursor::default()).await.unwrap().page.offset_count(), 1);
 }
 

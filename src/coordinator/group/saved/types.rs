@@ -4,7 +4,7 @@
 
 use crate::group::GroupId;
 use crate::group::share::{EncodedRanges, StateEnd, StateRange};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use rookery_raft::image::MetadataImage;
 use serde::{Deserialize, Serialize};
@@ -113,7 +113,7 @@ impl SavedPage {
     /// Lowers every position to the end of the tiered log in the point's `image`, and drops the
     /// leader epochs that the restored logs will lack.
     pub fn clamp(&mut self, image: &MetadataImage) {
-        if planted!(RestoreOffsetsAboveTheEnd) {
+        if mutation!(RestoreOffsetsAboveTheEnd) {
             return;
         }
         for SavedOffsets { topic_id, partitions, .. } in &mut self.offsets {

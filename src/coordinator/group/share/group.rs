@@ -12,7 +12,7 @@ use crate::group::offset_rules::Committer;
 use crate::group::records::group_key_bytes;
 use crate::group::types::{GroupId, MemberId};
 use crate::{Now, ShardOutput};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::image::MetadataImage;
 use std::sync::Arc;
@@ -218,7 +218,7 @@ impl ModernGroup for ShareGroup {
     }
 
     fn restart_timers(&mut self, cx: &mut GroupContext<'_>) {
-        if !planted!(LoadShareGroupWithoutTimers) {
+        if !mutation!(LoadShareGroupWithoutTimers) {
             self.members.by_id().keys().for_each(|id| restart_session(cx, id));
         }
     }

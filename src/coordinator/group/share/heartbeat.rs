@@ -10,7 +10,7 @@ use crate::group::modern::{
 use crate::group::types::{GroupId, MemberId};
 use crate::group::{GroupCoordinator, GroupShard};
 use crate::{CoordinatorLog, Now, ShardOutput};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::share_group_heartbeat::{Assignment, TopicPartitions};
@@ -130,7 +130,7 @@ impl ShareGroup {
 
         let current = &self.members.by_id()[id].current;
         // An old epoch means that the last response was lost.
-        let is_behind = heartbeat.epoch != current.epoch && !planted!(SendSharedPartitionsOnlyOnce);
+        let is_behind = heartbeat.epoch != current.epoch && !mutation!(SendSharedPartitionsOnlyOnce);
         let assignment = (is_changed || is_behind || heartbeat.topics.is_some()).then(|| {
             let topics = by_topic(current.assigned.keys());
             let topics = topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });

@@ -9,7 +9,7 @@ use super::topology::inputs;
 use crate::group::modern::GroupContext;
 use crate::group::types::MemberId;
 use rand::RngExt;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::streams_group_heartbeat::{Endpoint, EndpointToPartitions, TopicPartition};
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ impl StreamsGroup {
     /// The endpoint epoch, which is not stored. It starts at a random value, so that a member's
     /// epoch from an earlier coordinator does not pass for a current one.
     pub fn current_endpoint_epoch(&mut self, cx: &mut GroupContext<'_>) -> i32 {
-        let first = || if planted!(ReuseEndpointEpoch) { 1 } else { cx.random.random_range(1..i32::MAX) };
+        let first = || if mutation!(ReuseEndpointEpoch) { 1 } else { cx.random.random_range(1..i32::MAX) };
         *self.endpoint_epoch.get_or_insert_with(first)
     }
 

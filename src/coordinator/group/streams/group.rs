@@ -12,7 +12,7 @@ use crate::group::offset_rules::Committer;
 use crate::group::rebalances::Cause;
 use crate::group::summary::Subscription;
 use crate::group::types::{GroupId, MemberId};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::{allocation_bytes, shared_text_bytes};
 use rookery_base::text::escape;
 use rookery_protocol::error::ErrorCode;
@@ -85,7 +85,7 @@ impl StreamsGroup {
     fn may_commit(&self, member: &Member, epoch: i32, topic: &str, partition: i32) -> bool {
         let id = self.topology.reader_of(topic).map(|subtopology| TaskId { subtopology, partition });
         match id.and_then(|id| member.current.held_since(Task { id, role: Role::Active })) {
-            Some(since) => since <= epoch || planted!(IgnoreTaskEpoch),
+            Some(since) => since <= epoch || mutation!(IgnoreTaskEpoch),
             // A member keeps its epoch through successive revocations, so the task may have moved.
             None => epoch == member.current.epoch && !id.is_some_and(|id| self.members.is_active(id)),
         }

@@ -10,7 +10,7 @@ use super::task::{Role, Task, TaskId, TaskOffsets, Tasks, by_subtopology};
 use super::validation::Heartbeat;
 use crate::group::modern::{GroupContext, GroupError};
 use crate::group::types::MemberId;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::streams_group_heartbeat::{Status, TaskIds, TaskOffset};
 use rookery_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
@@ -68,7 +68,7 @@ impl StreamsGroup {
         response.heartbeat_interval_ms = self.heartbeat_interval(cx, delay);
         response.status = Some(self.statuses(cx, member, delay, beat.version));
         // A client reports its tasks again after it has lost a response.
-        if is_reassigned || (owned.is_some() && !planted!(SendTasksOnlyOnce)) {
+        if is_reassigned || (owned.is_some() && !mutation!(SendTasksOnlyOnce)) {
             response.active_tasks = Some(self.assigned_tasks(member, Role::Active));
             response.standby_tasks = Some(self.assigned_tasks(member, Role::Standby));
             response.warmup_tasks = Some(Vec::new());

@@ -4,7 +4,7 @@ use super::endpoints::{HostedTasks, HostedTasksByMember};
 use super::task::{Role, Task, TaskId, TaskOffsets, Tasks};
 use crate::group::modern::{Acknowledgement, CurrentAssignment, record_bytes};
 use crate::group::types::MemberId;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::{allocation_bytes, map_entry_bytes, shared_text_bytes};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::data::StreamsGroupMemberMetadataValue as MemberMetadata;
@@ -175,8 +175,8 @@ impl Members {
         !others.any(|(role, holder)| {
             let both_active = *role == Role::Active && task.role == Role::Active;
             let same_process = self.get(holder).is_some_and(|other| other.metadata.process_id == process_id);
-            let has_active_owner = both_active && !planted!(AssignHeldTask);
-            has_active_owner || (same_process && !planted!(ShareTaskInProcess))
+            let has_active_owner = both_active && !mutation!(AssignHeldTask);
+            has_active_owner || (same_process && !mutation!(ShareTaskInProcess))
         })
     }
 

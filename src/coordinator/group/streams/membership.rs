@@ -11,7 +11,7 @@ use super::validation::Heartbeat;
 use crate::group::modern::{CurrentAssignment, GroupContext, GroupError, GroupTimer};
 use crate::group::rebalances::Cause;
 use crate::group::types::MemberId;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::StreamsGroupHeartbeatRequest;
 use rookery_protocol::messages::data::StreamsGroupMemberMetadataValue as MemberMetadata;
@@ -56,7 +56,7 @@ impl StreamsGroup {
         }
         let cause = if is_new || previous_id != *id { Cause::Joined } else { Cause::Rejoined };
         cx.note(cause, id, &metadata.client_id, &metadata.client_host);
-        if member.metadata.process_id != metadata.process_id && !planted!(CarryTasksToOtherProcess) {
+        if member.metadata.process_id != metadata.process_id && !mutation!(CarryTasksToOtherProcess) {
             // The new process may already hold copies of these tasks.
             member.current = CurrentAssignment::default();
         }

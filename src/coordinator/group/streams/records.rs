@@ -7,7 +7,7 @@ use super::topology::Topology;
 use crate::DecodeError;
 use crate::group::modern::{CurrentAssignment, GroupContext, GroupKind, ModernGroup, ModernRecord};
 use crate::group::types::{GroupId, MemberId};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::messages::data::{
     StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupMemberMetadataKey,
     StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey, StreamsGroupTargetAssignmentMemberValue as TargetValue,
@@ -178,7 +178,7 @@ fn read_current(topology: &Topology, value: &CurrentValue) -> CurrentAssignment<
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: read(&value.active_tasks, &value.standby_tasks),
-        revoking: if planted!(ForgetRevokingTasks) { BTreeMap::new() } else { revoking },
+        revoking: if mutation!(ForgetRevokingTasks) { BTreeMap::new() } else { revoking },
         // A member in a state of a newer release is reconciled again.
         is_waiting: ![STABLE, UNREVOKED_TASKS].contains(&value.state),
     }

@@ -9,7 +9,7 @@ use super::records;
 use super::task::Tasks;
 use super::validation::CLIENT_TAGS_MAX;
 use crate::group::modern::{GroupContext, metadata_hash};
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::messages::data::StreamsGroupMetadataValue;
 use rookery_protocol::messages::data::streams_group_metadata_value::LastAssignmentConfig;
 use rookery_raft::image::MetadataImage;
@@ -62,7 +62,7 @@ impl StreamsGroup {
             ..self.metadata
         };
         let previous = std::mem::replace(&mut self.metadata, metadata);
-        previous != self.metadata && !(checked.is_none() && planted!(TrustLoadedTasks))
+        previous != self.metadata && !(checked.is_none() && mutation!(TrustLoadedTasks))
     }
 
     /// Brings the target assignment up to the group epoch, or returns why it cannot yet.
@@ -101,7 +101,7 @@ impl StreamsGroup {
         self.schedule.is_computing = true;
         cx.offload(compute, |group: &mut Self, cx, computed| {
             group.schedule.is_computing = false;
-            if computed.group_epoch == group.metadata.epoch || planted!(StoreOutdatedTasks) {
+            if computed.group_epoch == group.metadata.epoch || mutation!(StoreOutdatedTasks) {
                 group.store_target(cx, computed);
             }
         });

@@ -4,7 +4,7 @@ use super::*;
 use crate::StoredVersion;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SCOPES: [&str; 7] = ["a", "b", "c", ":.x:a", ":.x:b", ":.x:", ""];
@@ -179,7 +179,7 @@ fn a_restarted_writer_skips_once_and_keeps_its_own_schemas_distinct() {
 
 #[test]
 fn the_model_notices_reused_ids() {
-    for mistake in [Mistake::ReuseLostSchemaIds, Mistake::ForgetHighestSchemaId] {
+    for mistake in [Mutation::ReuseLostSchemaIds, Mutation::ForgetHighestSchemaId] {
         let _planted = plant(mistake);
         let panic = std::panic::catch_unwind(|| (0..100).for_each(run)).unwrap_err();
         let message = panic.downcast_ref::<String>().unwrap();

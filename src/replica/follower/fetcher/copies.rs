@@ -27,7 +27,7 @@ use crate::error::{CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR};
 use crate::message::{
     COPY_PARTITIONS_MAX, FetchedPartition, PACED_COPY_BYTES_MAX, ReplicaFetchRequest, ReplicaFetchResponse, SessionTurn,
 };
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::ids::TopicIdPartition;
 use std::collections::BTreeSet;
@@ -95,7 +95,7 @@ impl Copies {
 
     pub fn cancel(&mut self, id: TopicIdPartition) {
         self.waiting.remove(&id);
-        if !planted!(ApplyCancelledCopy) {
+        if !mutation!(ApplyCancelledCopy) {
             self.sent.remove(&id);
         }
     }
@@ -152,7 +152,7 @@ impl Fetcher {
             copies.failures = copies.failures.saturating_add(1);
             for id in sent {
                 copies.cancel(id);
-                if !planted!(ForgetFailedCopy) {
+                if !mutation!(ForgetFailedCopy) {
                     self.resting.insert(id, now + pause);
                 }
             }
@@ -200,7 +200,7 @@ mod tests {
     use super::super::tests::*;
     use super::*;
     use crate::message::COPY_REQUIRED;
-    use rookery_base::planted::{Mistake, plant};
+    use rookery_base::mutation::{Mutation, plant};
 
     fn require_copies(fetcher: &mut Fetcher, ids: &[TopicIdPartition], now: Duration) {
         let required =
@@ -239,7 +239,7 @@ mod tests {
             fetcher.moved(A, EPOCH, at(15, 10));
         };
         assert_eq!([events_after(|fetcher| fetcher.mention(A)), events_after(reopen), events_after(fetch)], [1, 0, 0]);
-        let _planted = plant(Mistake::ApplyCancelledCopy);
+        let _planted = plant(Mutation::ApplyCancelledCopy);
         assert_eq!(events_after(reopen), 1);
     }
 

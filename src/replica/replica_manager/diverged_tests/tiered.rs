@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::Role;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 use rookery_protocol::batch::TransactionMarker;
 use rookery_raft::ids::MetadataOffset;
 use rookery_raft::tiering::TieringRecord;
@@ -133,7 +133,7 @@ async fn every_replica_keeps_the_records_of_a_lost_object_until_it_is_back() {
 #[test]
 #[should_panic(expected = "the bucket lacks b")]
 fn local_retention_without_a_check_of_the_bucket_is_caught() {
-    let _planted = plant(Mistake::TrustUploadedObjects);
+    let _planted = plant(Mutation::TrustUploadedObjects);
     every_replica_keeps_the_records_of_a_lost_object_until_it_is_back();
 }
 
@@ -327,28 +327,28 @@ async fn the_cleaner_stops_at_the_remote_end_unless_copies_are_disabled() {
 #[test]
 #[should_panic(expected = "it must rebuild first")]
 fn a_leader_without_the_remote_end_is_caught() {
-    let _planted = plant(Mistake::LeadWithoutRemoteEnd);
+    let _planted = plant(Mutation::LeadWithoutRemoteEnd);
     an_unclean_leader_saves_its_records_and_takes_those_of_the_bucket();
 }
 
 #[test]
 #[should_panic(expected = "the marker is at 3")]
 fn a_leader_without_the_markers_is_caught() {
-    let _planted = plant(Mistake::LeadWithoutRemoteMarkers);
+    let _planted = plant(Mutation::LeadWithoutRemoteMarkers);
     restored_replicas_converge_and_commit_a_transaction_that_crosses_the_remote_end();
 }
 
 #[test]
 #[should_panic(expected = "the bucket lacks XY")]
 fn local_retention_of_a_diverged_log_is_caught() {
-    let _planted = plant(Mistake::OffloadDivergedLog);
+    let _planted = plant(Mutation::OffloadDivergedLog);
     a_diverged_follower_saves_its_records_before_it_restarts_at_the_remote_end();
 }
 
 #[test]
 #[should_panic(expected = "nothing is uploaded")]
 fn cleaning_above_the_remote_end_is_caught() {
-    let _planted = plant(Mistake::CleanAboveRemoteEnd);
+    let _planted = plant(Mutation::CleanAboveRemoteEnd);
     the_cleaner_stops_at_the_remote_end_unless_copies_are_disabled();
 }
 

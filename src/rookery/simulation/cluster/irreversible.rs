@@ -268,6 +268,6 @@ fn records_that_are_held_for_a_group_survive_failovers() {
 
 #[test]
 fn a_hold_that_ends_without_an_offset_is_caught() {
-    let _planted = rookery_base::planted::plant(rookery_base::planted::Mistake::MissingOffsetReleasesHold);
+    let _planted = rookery_base::mutation::plant(rookery_base::mutation::Mutation::MissingOffsetReleasesHold);
     assert!(format!("{:?}", held_records(0).map(drop)).contains("unaccounted_record"));
 }

@@ -8,7 +8,7 @@ use super::super::{LogState, PartitionLog};
 use super::head::AgedPrefix;
 use crate::CompactionState;
 use crate::error::StorageError;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 
 /// Records leave a full head all the time. They make a pass due only from this many bytes, or from
 /// an eighth of `segment.bytes` if that is less.
@@ -99,7 +99,7 @@ impl LogState {
         if self.snapshots.iter().any(|snapshot| later.contains(&snapshot.0)) {
             end = committed_end;
         }
-        if !planted!(CleanOpenTransaction) {
+        if !mutation!(CleanOpenTransaction) {
             end = end.min(bounds.last_stable_offset).min(self.last_stable_offset(committed_end));
         }
         end
@@ -108,9 +108,9 @@ impl LogState {
     /// Tombstones and markers below the result may be removed.
     pub(super) fn expiry_end(&self, policy: &CleanerPolicy, now_ms: i64) -> i64 {
         let stored = &self.cleaner.stored;
-        let retention_ms = if planted!(IgnoreDeleteRetention) { 0 } else { policy.delete_retention_ms };
+        let retention_ms = if mutation!(IgnoreDeleteRetention) { 0 } else { policy.delete_retention_ms };
         let expired_end = stored.expired_end(retention_ms, now_ms);
-        if planted!(ExpireAboveHorizon) { expired_end } else { expired_end.min(stored.state.horizon) }
+        if mutation!(ExpireAboveHorizon) { expired_end } else { expired_end.min(stored.state.horizon) }
     }
 
     /// Whether the last pass may have left a tombstone or marker below `end`.

@@ -3,7 +3,7 @@
 
 use super::offset_map::OffsetMap;
 use crate::producer_state::ProducerState;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{BatchError, RecordBatch, RecordBatchHeader};
 use rookery_protocol::compression::DecompressionLimits;
 use std::ops::ControlFlow;
@@ -49,13 +49,13 @@ impl Filter {
         if header.is_control() {
             return Ok((is_needed || self.is_unexpired(header.last_offset(), seen)).then(|| batch.clone()));
         }
-        let filtered = if is_aborted && !planted!(KeepAbortedRecords) {
+        let filtered = if is_aborted && !mutation!(KeepAbortedRecords) {
             batch.without_records()
         } else {
             self.without_superseded(batch, limits, seen)?
         };
         let kept = (is_needed || filtered.header().records_count > 0).then_some(filtered);
-        Ok(if planted!(KeepTransactionalFlag) { kept } else { kept.map(RecordBatch::without_transaction) })
+        Ok(if mutation!(KeepTransactionalFlag) { kept } else { kept.map(RecordBatch::without_transaction) })
     }
 
     /// Whether the records are invalid although the checksum is right, so on every replica.
@@ -74,7 +74,7 @@ impl Filter {
     ) -> Result<RecordBatch, BatchError> {
         let before = *seen;
         let keeps_tombstones = seen.last_malformed.is_some();
-        let keeps_last = self.last_record_batch == Some(batch.last_offset()) && !planted!(DropLastRecord);
+        let keeps_last = self.last_record_batch == Some(batch.last_offset()) && !mutation!(DropLastRecord);
         let mut remaining = batch.header().records_count;
         let filtered = batch.retain_records(limits, &self.map.hasher(), |record| {
             remaining -= 1;
@@ -105,8 +105,8 @@ impl Filter {
     fn is_needed_by_copies(&self, header: &RecordBatchHeader, seen: &mut FilterState) -> bool {
         let epoch = header.partition_leader_epoch;
         let begins_epoch = seen.leader_epoch.replace(epoch) != Some(epoch);
-        let marks_epoch = begins_epoch && !planted!(DropFirstBatchOfEpoch);
-        let marks_end = header.next_offset() == self.end && !planted!(DropLastCleanedBatch);
-        marks_epoch || marks_end || (self.producers.retains(header) && !planted!(DropRememberedBatch))
+        let marks_epoch = begins_epoch && !mutation!(DropFirstBatchOfEpoch);
+        let marks_end = header.next_offset() == self.end && !mutation!(DropLastCleanedBatch);
+        marks_epoch || marks_end || (self.producers.retains(header) && !mutation!(DropRememberedBatch))
     }
 }

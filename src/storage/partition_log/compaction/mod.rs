@@ -72,7 +72,7 @@ use crate::error::StorageError;
 use crate::log_store::{Durability, StoreOp, StoreWrite};
 use crate::partition_meta::PartitionMeta;
 use crate::time_index::TimeIndexEntry;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use smallvec::SmallVec;
 use std::ops::Range;
 use std::sync::Arc;
@@ -182,7 +182,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         let CompactionState { clean_offset, horizon, .. } = state.compaction_state();
-        let ignores_horizon = [planted!(RetainFromOwnPass), planted!(ExpireAboveHorizon)].contains(&true);
+        let ignores_horizon = [mutation!(RetainFromOwnPass), mutation!(ExpireAboveHorizon)].contains(&true);
         let end = if ignores_horizon { clean_offset } else { clean_offset.min(horizon) };
         if end <= state.cleaner.stored.retention_started_end() {
             return Ok(());

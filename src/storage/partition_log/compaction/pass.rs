@@ -13,7 +13,7 @@ use super::rewrite::Cursor;
 use super::span::metered;
 use crate::error::StorageError;
 use crate::producer_state::ProducerState;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{BatchError, RecordBatch};
 use rookery_protocol::compression::DecompressionLimits;
 use std::ops::{ControlFlow, Range};
@@ -161,7 +161,7 @@ impl CleanerPass {
         if state.truncations != self.truncations || state.cleaner.passes != self.number {
             return Err(CleanerError::Superseded);
         }
-        if state.step_in_flight().is_some() && !planted!(CleanDuringOwnWrite) {
+        if state.step_in_flight().is_some() && !mutation!(CleanDuringOwnWrite) {
             return Ok(CleanerStep::default());
         }
         let start = Cursor::at_local_start(&state);
@@ -194,7 +194,7 @@ impl CleanerPass {
         let step = CleanerStep { read_bytes: span.bytes as u64, ..CleanerStep::default() };
         let mut refused = None;
         for batch in &span.batches {
-            let is_aborted = span.is_aborted(batch.header()) && !planted!(MapAbortedRecords);
+            let is_aborted = span.is_aborted(batch.header()) && !mutation!(MapAbortedRecords);
             let (scanned, ends_step) = metered(batch, limits, |limits| {
                 if batch.header().is_control()
                     || is_aborted
@@ -225,7 +225,7 @@ impl CleanerPass {
             if span.has_records(batch.header()) {
                 filter.last_record_batch = Some(batch.last_offset());
             }
-            filter.mapped_end = refused.filter(|_| !planted!(SkipUnmappedKeys)).unwrap_or(filter.end);
+            filter.mapped_end = refused.filter(|_| !mutation!(SkipUnmappedKeys)).unwrap_or(filter.end);
             if refused.is_some() || ends_step {
                 break;
             }

@@ -18,7 +18,7 @@ use crate::log_store::StoreOp;
 use crate::partition_meta::ClassRange;
 use crate::time_index::{OpenChunk, TimeIndexEntry};
 use bytes::Bytes;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::{RecordBatch, TransactionMarker};
 use rookery_protocol::compression::DecompressionLimits;
 use smallvec::SmallVec;
@@ -119,7 +119,7 @@ impl CleanerPass {
         meta.cleaner.set_shift(cursor.offset, shift);
         raise_basis(&state, &mut meta.cleaner);
         let is_last = span.batches.is_empty() || cursor.offset == self.filter.end;
-        if is_last || planted!(AdvanceCleanOffsetEarly) {
+        if is_last || mutation!(AdvanceCleanOffsetEarly) {
             // The basis is lower only if retention has deleted everything that was mapped.
             let clean_offset = self.filter.mapped_end.min(meta.cleaner.state.basis_offset);
             meta.cleaner.state.clean_offset = clean_offset.max(previous_clean_offset);
@@ -135,7 +135,7 @@ impl CleanerPass {
         if changes.removes_marker {
             state.aborted.change_version();
         }
-        if !planted!(ServeCleanedFromTail) {
+        if !mutation!(ServeCleanedFromTail) {
             let synced_end = state.synced_end;
             state.tail.evict(cursor.offset - 1, synced_end);
         }
@@ -205,7 +205,7 @@ impl CleanerPass {
                     changes.deleted.push(batch.last_offset());
                     changes.removes_marker |= batch.header().is_control();
                     let is_abort = TransactionMarker::parse(batch.bytes()).is_some_and(|marker| !marker.committed);
-                    if is_abort && !planted!(KeepEntryOfRemovedMarker) {
+                    if is_abort && !mutation!(KeepEntryOfRemovedMarker) {
                         changes.abort_markers.push(batch.last_offset());
                     }
                 }

@@ -44,7 +44,7 @@ use crate::rocksdb::store::reads;
 use crate::rocksdb::writer::Writer;
 use crate::time_index::{CHUNK_BYTES, ENCODED};
 use ::rocksdb::ReadOptions;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -285,7 +285,7 @@ impl Pass<'_> {
         let db = self.engine.index.current()?;
         let LogRange { log, mut offsets } = range.clone();
         let mut old = runs::overlapping(db, range, STEP_RUNS)?;
-        if let Some((first, last)) = old.first().zip(old.last()).filter(|_| !planted!(CountOnlyEditedRange)) {
+        if let Some((first, last)) = old.first().zip(old.last()).filter(|_| !mutation!(CountOnlyEditedRange)) {
             let end = last.range.offsets.end;
             offsets.start = offsets.start.min(first.range.offsets.start);
             offsets.end = if old.len() == STEP_RUNS { end } else { offsets.end.max(end) };

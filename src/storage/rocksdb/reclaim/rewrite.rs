@@ -29,7 +29,7 @@ use crate::rocksdb::store::reads;
 use crate::rocksdb::writer::Swap;
 use bytes::Bytes;
 use rookery_base::buffer::Buffer;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_protocol::batch::RecordBatchHeader;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -324,7 +324,7 @@ impl Pass<'_> {
                 swaps.push(swap);
                 counts.push(count);
             }
-            if planted!(SwapEditedBatches) {
+            if mutation!(SwapEditedBatches) {
                 self.watch()?;
             }
             let results = self.reclaimer.queue.run(|writer| writer.swap(swaps))?;

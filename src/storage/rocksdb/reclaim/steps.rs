@@ -16,7 +16,7 @@ use crate::log_class::LogClass;
 use crate::rocksdb::errors::damaged;
 use crate::rocksdb::keys;
 use crate::rocksdb::writer::Writer;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -111,7 +111,7 @@ impl Pass<'_> {
         let stored: u64 = files.sealed.iter().map(|file| file.bytes).sum();
         let frees_space =
             self.usages.is_none() || self.history.has_deletions || files.sealed.iter().any(|file| file.live == 0);
-        if frees_space && !planted!(RemoveBeforeCheckpoint) {
+        if frees_space && !mutation!(RemoveBeforeCheckpoint) {
             self.checkpoint()?;
         }
         let pinned = files.set_aside(|file| self.pinned.contains(&file.id));

@@ -12,7 +12,7 @@
 //! | `progress` | with an intact ELR member, complete reports elect a leader at once |
 
 use super::*;
-use crate::planted::Mutation;
+use crate::mutation::Mutation;
 use rand::seq::SliceRandom;
 
 const SEEDS: u64 = 500;

@@ -1,7 +1,7 @@
 //! Random commands, some delayed, while brokers fail and controllers lose the end of a batch.
 
 use super::*;
-use crate::planted::Mutation;
+use crate::mutation::Mutation;
 use crate::record::decode_records;
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@ use super::super::heartbeat::HeartbeatResult;
 use super::super::request::Heartbeat;
 use super::*;
 use crate::group::modern::heartbeat_access;
-use rookery_base::planted::{Mistake, plant};
+use rookery_base::mutation::{Mutation, plant};
 
 fn set_read_only(f: &mut Fixture, is_read_only: bool) {
     f.bench.event_loop.set_read_only(f.bench.now, is_read_only);
@@ -51,7 +51,7 @@ fn a_read_only_shard_refuses_a_heartbeat_with_a_change() {
     for request in [&revocation, &subscription, &join("z", &["a"]), &join("y", &["a"])] {
         assert_eq!(send(f, request).unwrap_err().code, ErrorCode::CoordinatorLoadInProgress);
     }
-    let _mutation = plant(Mistake::DropHeartbeatChange);
+    let _mutation = plant(Mutation::DropHeartbeatChange);
     assert!(send(f, &revocation).is_ok() && send(f, &subscription).is_ok());
 }
 

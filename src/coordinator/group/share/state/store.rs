@@ -18,7 +18,7 @@ use crate::group::modern::{DELIVERY_BYTES_MAX, GroupContext, GroupError, ModernR
 use crate::group::records::group_key_bytes;
 use crate::group::share::ShareOffset;
 use rand::RngExt;
-use rookery_base::planted::planted;
+use rookery_base::mutation::mutation;
 use rookery_base::state_budget::map_entry_bytes;
 use rookery_protocol::error::ErrorCode;
 use rookery_raft::ids::{LeaderEpoch, TopicId, TopicIdPartition};
@@ -79,7 +79,7 @@ impl DeliveryState {
                 self.topics.insert(topic_id, topic);
             }
             StateRecord::Head(partition, head, tail) => {
-                let sequence = if planted!(ForgetShareSequence) { 0 } else { head.sequence };
+                let sequence = if mutation!(ForgetShareSequence) { 0 } else { head.sequence };
                 self.set_head(partition, Head { sequence, ..head });
                 self.set_page(partition, TAIL, Some(tail));
             }
@@ -135,7 +135,7 @@ impl DeliveryState {
 
     pub fn is_current(&self, partition: TopicIdPartition, token: FencingToken) -> bool {
         let stored = self.partitions.get(&partition);
-        stored.is_some_and(|stored| stored.head.token == Some(token) || planted!(SkipShareFencingToken))
+        stored.is_some_and(|stored| stored.head.token == Some(token) || mutation!(SkipShareFencingToken))
     }
 
     pub fn load(&mut self, cx: &mut GroupContext<'_>, load: &LoadState) -> Result<LoadedState, GroupError> {
@@ -154,11 +154,11 @@ impl DeliveryState {
         let may_consume = load.create_group || self.tracks(partition.topic_id);
         let registration = cx.image.topics.partition(partition).filter(|_| may_consume);
         let known_epoch = registration.ok_or(ErrorCode::UnknownTopicOrPartition)?.leader_epoch;
-        if load.leader_epoch < known_epoch.max(old.leader_epoch) && !planted!(DeposedLeaderLoadsShareState) {
+        if load.leader_epoch < known_epoch.max(old.leader_epoch) && !mutation!(DeposedLeaderLoadsShareState) {
             return Err(ErrorCode::FencedLeaderEpoch.into());
         }
         cx.admit_delivery_state(self.creation_bytes([partition]))?;
-        let token = FencingToken(if planted!(ReuseShareToken) {
+        let token = FencingToken(if mutation!(ReuseShareToken) {
             old.token.map_or(1, |token| token.0 + 1)
         } else {
             cx.random.random_range(1..=u64::MAX)
@@ -179,7 +179,7 @@ impl DeliveryState {
             return Err(ErrorCode::FencedStateEpoch.into());
         }
         let StoredPartition { head, pages } = &self.partitions[&partition];
-        if write.sequence <= head.sequence && !planted!(ReplayOldShareWrite) {
+        if write.sequence <= head.sequence && !mutation!(ReplayOldShareWrite) {
             return Ok(());
         }
         if write.sequence > head.sequence + 1 {
@@ -198,7 +198,7 @@ impl DeliveryState {
             records::put_page(cx, partition, bound, page.as_ref());
             self.set_page(partition, bound, page);
         }
-        if planted!(SplitShareWrite) {
+        if mutation!(SplitShareWrite) {
             cx.out.allow_split();
         }
         self.store_head(cx, partition, head);
@@ -230,7 +230,7 @@ impl DeliveryState {
         let old = self.delete_partition(cx, partition);
         let Some(offset) = start else { return };
         let head = Head {
-            token: old.and_then(|old| old.token).filter(|_| planted!(ResetKeepsShareToken)),
+            token: old.and_then(|old| old.token).filter(|_| mutation!(ResetKeepsShareToken)),
             leader_epoch: old.map_or(LeaderEpoch(0), |old| old.leader_epoch),
             origin,
             ..Head::starting_at(StateEnd { offset, epoch: None })
@@ -282,7 +282,7 @@ impl DeliveryState {
         self.page_count -= stored.pages.totals().pages;
         for (&bound, page) in stored.pages.by_bound() {
             self.pages_bytes -= self.page_bytes(Some(page));
-            if !planted!(KeepDeletedSharePages) {
+            if !mutation!(KeepDeletedSharePages) {
                 records::put_page(cx, partition, bound, None);
             }
         }

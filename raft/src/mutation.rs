@@ -1,6 +1,6 @@
 //! Mutations: deliberate bugs that check whether the simulations detect them.
 //!
-//! Production code evaluates `planted!(Name)` on the line that the mutation changes. In a release
+//! Production code evaluates `mutation!(Name)` on the line that the mutation changes. In a release
 //! build the macro expands to `false`: the mutations and their switch exist only in tests and with
 //! the feature `testing`. The binary that integration tests run contains the checks, but never
 //! enables a mutation.
@@ -10,18 +10,18 @@
 
 /// `true` while the named [`Mutation`] is enabled on this thread.
 #[cfg(any(test, feature = "testing"))]
-macro_rules! planted {
+macro_rules! mutation {
     ($mutation:ident) => {
-        $crate::planted::Mutation::$mutation.is_planted()
+        $crate::mutation::Mutation::$mutation.is_planted()
     };
 }
 #[cfg(not(any(test, feature = "testing")))]
-macro_rules! planted {
+macro_rules! mutation {
     ($mutation:ident) => {
         false
     };
 }
-pub(crate) use planted;
+pub(crate) use mutation;
 
 #[cfg(any(test, feature = "testing"))]
 pub use switch::*;

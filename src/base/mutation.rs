@@ -1,24 +1,24 @@
 //! Mutations: deliberate bugs that show whether the tests would notice them. As in
-//! `rookery_raft::planted`, production code checks `planted!(Name)`, which is `false` in releases.
-//! A test *plants* a mutation to switch it on. The module that checks a mutation explains its
+//! `rookery_raft::mutation`, production code checks `mutation!(Name)`, which is `false` in
+//! releases. A test *plants* a mutation to switch it on. The module that checks one explains its
 //! terms.
 
-/// `true` while the named [`Mistake`](crate::planted::Mistake) is planted on this thread.
+/// `true` while the named [`Mutation`](crate::mutation::Mutation) is planted on this thread.
 #[cfg(any(test, feature = "testing"))]
 #[macro_export]
-macro_rules! planted {
-    ($mistake:ident) => {
-        $crate::planted::is($crate::planted::Mistake::$mistake)
+macro_rules! mutation {
+    ($mutation:ident) => {
+        $crate::mutation::is($crate::mutation::Mutation::$mutation)
     };
 }
 #[cfg(not(any(test, feature = "testing")))]
 #[macro_export]
-macro_rules! planted {
-    ($mistake:ident) => {
+macro_rules! mutation {
+    ($mutation:ident) => {
         false
     };
 }
-pub use planted;
+pub use mutation;
 
 #[cfg(any(test, feature = "testing"))]
 pub use switch::*;
@@ -27,20 +27,20 @@ pub use switch::*;
 mod switch {
     use std::cell::Cell;
 
-    macro_rules! mistakes {
-        ($($(#[$doc:meta])* $mistake:ident,)*) => {
+    macro_rules! mutations {
+        ($($(#[$doc:meta])* $mutation:ident,)*) => {
             /// The broker's mutations.
             #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            pub enum Mistake { $($(#[$doc])* $mistake,)* }
+            pub enum Mutation { $($(#[$doc])* $mutation,)* }
 
-            impl Mistake {
+            impl Mutation {
                 /// Every mutation.
-                pub const ALL: &[Mistake] = &[$(Mistake::$mistake,)*];
+                pub const ALL: &[Mutation] = &[$(Mutation::$mutation,)*];
             }
         };
     }
 
-    mistakes! {
+    mutations! {
         /// The leader counts its own log end instead of its synced end.
         AckBeforeFsync,
         /// A process with a voter's identity is served without a probe of the voter's address.
@@ -503,23 +503,23 @@ mod switch {
     }
 
     thread_local! {
-        static PLANTED: [Cell<bool>; Mistake::ALL.len()] = const { [const { Cell::new(false) }; Mistake::ALL.len()] };
+        static PLANTED: [Cell<bool>; Mutation::ALL.len()] = const { [const { Cell::new(false) }; Mutation::ALL.len()] };
     }
 
     /// Whether this mutation is planted on this thread.
-    pub fn is(mistake: Mistake) -> bool {
-        PLANTED.with(|planted| planted[mistake as usize].get())
+    pub fn is(mutation: Mutation) -> bool {
+        PLANTED.with(|planted| planted[mutation as usize].get())
     }
 
     /// Plants a mutation on this thread, in addition to any others, until the guard is dropped.
     #[must_use]
-    pub fn plant(mistake: Mistake) -> Planted {
-        PLANTED.with(|planted| planted[mistake as usize].set(true));
-        Planted(mistake)
+    pub fn plant(mutation: Mutation) -> Planted {
+        PLANTED.with(|planted| planted[mutation as usize].set(true));
+        Planted(mutation)
     }
 
     /// Removes the mutation when dropped.
-    pub struct Planted(Mistake);
+    pub struct Planted(Mutation);
 
     impl Drop for Planted {
         fn drop(&mut self) {
