@@ -545,7 +545,7 @@ fn the_load_of_a_node_stays_flat_with_a_hundred_nodes() {
 #[test]
 #[ignore = "a measurement"]
 fn growth() {
-    eprintln!("| nodes | sent by each, a second | somebody knows of a death, s | everybody, s |\n|---|---|---|---|");
+    eprintln!("| nodes | sent by each, a second | first node knows of a death, s | all nodes, s |\n|---|---|---|---|");
     for size in [3, 10, 100, 1000] {
         let Cost { bytes, datagrams, first, all } = cost_of(World::fully_introduced(14, size));
         eprintln!(

@@ -8,7 +8,7 @@ use crate::history::{Clock, Header, History, Journal, Op, Time, load_lines, path
 use crate::lab::{Lab, Stop};
 use crate::reader::PartitionContents;
 use crate::run::{CommonArguments, create_topic};
-use crate::workload::{Client, Goal as Target, Library, Plan, RECORD_BYTES, Role};
+use crate::workload::{Client, Library, Plan, RECORD_BYTES, Role, Target};
 use crate::{reader, report};
 use anyhow::{Result, bail};
 use std::collections::HashSet;
@@ -27,22 +27,22 @@ pub struct Bench {
     pub figures: Figures,
     pub dir: PathBuf,
     /// The paths of the programs, and their settings.
-    pub place: CommonArguments,
+    pub common: CommonArguments,
     /// The number of topics created so far.
     topics: usize,
 }
 
 impl Bench {
     /// Creates a lab with `nodes` nodes and a directory for the measurement `name`.
-    pub fn create(nodes: i32, place: &CommonArguments, stop: Stop, name: &str, versions: &[String]) -> Result<Bench> {
+    pub fn create(nodes: i32, common: &CommonArguments, stop: Stop, name: &str, versions: &[String]) -> Result<Bench> {
         let lab = Lab::create(nodes)?;
-        let dir = place.directory_for(name)?;
+        let dir = common.directory_for(name)?;
         let clients = vec![Library::Librdkafka.name().to_owned()];
         let kernel = crate::run::kernel();
         History::write_header(&dir, &Header { version: versions.join(", "), clients, kernel, ..Default::default() })?;
         let (journal, figures) = (Journal::create(&dir, name)?, Figures::open(&dir)?);
         report::print_line(&format!("{} in {}", versions.join(", "), dir.display()));
-        Ok(Bench { lab, stop, journal, figures, dir, place: place.clone(), topics: 0 })
+        Ok(Bench { lab, stop, journal, figures, dir, common: common.clone(), topics: 0 })
     }
 
     /// Creates a topic with up to three replicas, and one partition for each entry of `leaders`.
@@ -63,7 +63,7 @@ impl Bench {
         let name = format!("{}-{}-{}", target.topic, library.name(), role.name());
         let group = format!("{}-{}", target.topic, library.name());
         let plan = Plan { name, library, role, writer, rate, record_bytes: RECORD_BYTES, group, options: Vec::new() };
-        plan.start(&self.lab, &self.place.runtimes, &self.dir, target)
+        plan.start(&self.lab, &self.common.paths, &self.dir, target)
     }
 
     /// Waits until a producer has an acknowledgement from every partition, then for `longer`. A
@@ -96,10 +96,10 @@ impl Bench {
 
     /// Reads a whole partition. Retries, because leadership may move back to the preferred replica
     /// during the read.
-    pub fn whole(&self, brokers: &[i32], target: &Target, p: i32) -> Result<PartitionContents> {
+    pub fn read_partition(&self, brokers: &[i32], target: &Target, p: i32) -> Result<PartitionContents> {
         let end = Instant::now() + READ_MAX;
         loop {
-            match reader::whole(brokers, &target.topic, p) {
+            match reader::read_partition(brokers, &target.topic, p) {
                 Err(_) if Instant::now() < end => self.stop.sleep(Duration::from_millis(200))?,
                 read => return read,
             }
@@ -110,7 +110,7 @@ impl Bench {
     pub fn lost(&self, cluster: &dyn Cluster, target: &Target, facts: &Facts<'_>) -> Result<usize> {
         let mut lost = 0;
         for p in 0..target.partitions {
-            let whole = self.whole(&cluster.brokers(), target, p)?;
+            let whole = self.read_partition(&cluster.brokers(), target, p)?;
             let there: HashSet<i64> = whole.rows.iter().map(|(_, v)| *v).collect();
             let gone = facts.acks.iter().filter(|a| a.p == p && !there.contains(&a.v)).count();
             if gone > 0 {
@@ -130,7 +130,7 @@ impl Bench {
     }
 
     /// Stores one result of a repetition.
-    pub fn keep(
+    pub fn store(
         &mut self,
         of: &Case<'_>,
         figure: &str,
@@ -145,7 +145,7 @@ impl Bench {
     /// Prints the results. Deletes the nodes' data unless `keep` is set or a goal was missed.
     pub fn end(self, data: &[PathBuf]) -> Result<ExitCode> {
         let met = self.figures.show()?;
-        let (dir, keep) = (self.dir.clone(), self.place.keep);
+        let (dir, keep) = (self.dir.clone(), self.common.keep);
         // Dropping the lab ends any process that is still running.
         drop(self);
         if met && !keep {

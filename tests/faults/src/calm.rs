@@ -24,9 +24,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// How long the clients run before the conditions begin.
-const WARM: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(5);
 /// The wait after the conditions end, for their late effects.
-const AFTER: Duration = Duration::from_secs(3);
+const COOL_DOWN: Duration = Duration::from_secs(3);
 /// The interval between polls of the event log.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The measurement fails if no node serves the event log for this long.
@@ -48,7 +48,7 @@ pub struct CalmArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: CommonArguments,
+    common: CommonArguments,
 }
 
 /// The counters: a name, the event kinds, and whether any such events are allowed. A change of
@@ -96,10 +96,10 @@ pub fn run(arguments: &CalmArguments, stop: Stop) -> Result<ExitCode> {
     for names in &arguments.conditions {
         all.push((names.as_str(), conditions_of(names)?));
     }
-    let dir = arguments.place.directory_for("calm")?;
-    let place = CommonArguments { dir: Some(dir.clone()), ..arguments.place.clone() };
-    let mut nodes = Nodes::new(&place.rookery, &dir, &[NodeRole::Both; 3], &place.settings)?;
-    let mut bench = Bench::create(NODES, &place, stop, "calm", &[nodes.version()])?;
+    let dir = arguments.common.directory_for("calm")?;
+    let common = CommonArguments { dir: Some(dir.clone()), ..arguments.common.clone() };
+    let mut nodes = Nodes::new(&common.rookery, &dir, &[NodeRole::Both; 3], &common.settings)?;
+    let mut bench = Bench::create(NODES, &common, stop, "calm", &[nodes.version()])?;
     nodes.start_all(&bench.lab, &bench.stop)?;
     for (names, conditions) in all {
         measure_period(&mut bench, &mut nodes, names, &conditions, arguments)?;
@@ -126,13 +126,13 @@ fn measure_period(
         }
     }
     for producer in clients.iter_mut().filter(|c| c.plan.role == Role::Producer) {
-        bench.await_acks(producer, &target, WARM)?;
+        bench.await_acks(producer, &target, WARM_UP)?;
     }
     let mut seen = EventWatcher::begin(nodes)?;
     let isolated_before = isolations(nodes)?;
     let (began, disk) = (Clock::now(), DiskProbe::start(&bench.dir));
     let mut harsh =
-        ActiveConditions::begin(&bench.lab, conditions, &nodes.ids(), &bench.place.runtimes.programs, &bench.dir)?;
+        ActiveConditions::begin(&bench.lab, conditions, &nodes.ids(), &bench.common.paths.programs, &bench.dir)?;
     report::print_line(&format!("{names}: for {} s", arguments.seconds));
     let end = Instant::now() + Duration::from_secs(arguments.seconds);
     while Instant::now() < end {
@@ -156,7 +156,7 @@ fn measure_period(
             "{names}: the disk took {slowest:.0} ms for one synced write: that counts as a hung disk"
         ));
     }
-    bench.stop.sleep(AFTER)?;
+    bench.stop.sleep(COOL_DOWN)?;
     nodes.await_healthy(&bench.stop)?;
     seen.poll(bench, nodes)?;
     let mut history = History::default();
@@ -170,28 +170,28 @@ fn measure_period(
     for (name, kinds, allowed) in COUNTED {
         let count: usize = kinds.iter().filter_map(|kind| seen.counts.get(*kind)).sum();
         let goal = if allowed { None } else { Goal::none() };
-        bench.keep(&of, name, Unit::Count, goal, vec![count as f64])?;
+        bench.store(&of, name, Unit::Count, goal, vec![count as f64])?;
     }
-    bench.keep(&of, "isolations", Unit::Count, Goal::none(), vec![(isolations(nodes)? - isolated_before) as f64])?;
-    bench.keep(&of, "terms of the quorum", Unit::Count, Goal::none(), vec![seen.terms(nodes)? as f64])?;
+    bench.store(&of, "isolations", Unit::Count, Goal::none(), vec![(isolations(nodes)? - isolated_before) as f64])?;
+    bench.store(&of, "terms of the quorum", Unit::Count, Goal::none(), vec![seen.terms(nodes)? as f64])?;
     for p in 0..target.partitions {
-        let PartitionContents { leader, epoch, rows, batches } = bench.whole(&nodes.brokers(), &target, p)?;
+        let PartitionContents { leader, epoch, rows, batches } = bench.read_partition(&nodes.brokers(), &target, p)?;
         let read = Line { t: Clock::now(), op: Op::Read { pass: 0, p, leader, epoch, rows, batches } };
         history.by.push(("reader".to_owned(), vec![read]));
     }
     let facts = Facts::of(&history);
     let anomalies = checkers::all(&facts);
     anomalies.iter().take(10).for_each(|a| report::print_line(&format!("{}: {}", a.name, a.what)));
-    bench.keep(&of, "anomalies", Unit::Count, Goal::none(), vec![anomalies.len() as f64])?;
+    bench.store(&of, "anomalies", Unit::Count, Goal::none(), vec![anomalies.len() as f64])?;
     let errors = errors_since(&history, began);
     errors.iter().take(10).for_each(|error| report::print_line(&format!("a client: {error}")));
     let errors = vec![errors.len() as f64];
-    bench.keep(&of, "errors of clients", Unit::Count, Goal::none(), errors)?;
+    bench.store(&of, "errors of clients", Unit::Count, Goal::none(), errors)?;
     let gap = report::longest_gap(&facts, began, ended).context("nothing was acknowledged")?;
-    bench.keep(&of, "longest gap of a producer", Unit::Milliseconds, None, vec![milliseconds(gap)])?;
+    bench.store(&of, "longest gap of a producer", Unit::Milliseconds, None, vec![milliseconds(gap)])?;
     let acks = facts.acks.iter().filter(|a| (began..ended).contains(&a.sent)).map(|a| milliseconds(a.t - a.sent));
-    bench.keep(&of, "produce → ack", Unit::Milliseconds, None, acks.collect())?;
-    bench.keep(&of, "synced write of 4 KiB", Unit::Milliseconds, None, disk)
+    bench.store(&of, "produce → ack", Unit::Milliseconds, None, acks.collect())?;
+    bench.store(&of, "synced write of 4 KiB", Unit::Milliseconds, None, disk)
 }
 
 /// How often brokers have found themselves isolated. The event log cannot show that.

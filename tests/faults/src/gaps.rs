@@ -29,16 +29,16 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// How long the producer runs before the fault.
-const BEFORE: Duration = Duration::from_millis(2500);
+const WARM_UP: Duration = Duration::from_millis(2500);
 /// How long the fault lasts after the probe's first ack.
-const AFTER: Duration = Duration::from_millis(2500);
+const HOLD: Duration = Duration::from_millis(2500);
 /// Long enough for connections to time out, and for leaderships to return if they flap.
-const AFTER_PARTIAL_CUT: Duration = Duration::from_secs(8);
+const PARTIAL_CUT_HOLD: Duration = Duration::from_secs(8);
 
 /// The minimum time between two faults on the same node. To prevent flapping, a broker just fenced
 /// for silence is not fenced for it again within ten seconds, and an earlier repetition would
 /// measure that delay.
-const APART: Duration = Duration::from_secs(15);
+const FAULT_SPACING: Duration = Duration::from_secs(15);
 
 /// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
@@ -59,7 +59,7 @@ pub struct GapsArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: CommonArguments,
+    common: CommonArguments,
     #[command(flatten)]
     kafka: KafkaArguments,
 }
@@ -122,22 +122,22 @@ struct Subject {
 /// Measures each combination of action, victim and broker.
 pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
     // Report a missing broker installation before any measurement starts.
-    let place = &arguments.place;
-    let dir = place.directory_for("gaps")?;
+    let common = &arguments.common;
+    let dir = common.directory_for("gaps")?;
     let mut subjects = Vec::new();
     for broker in &arguments.brokers {
         let cluster: Box<dyn Cluster> = match broker {
             Broker::Rookery => {
-                Box::new(Nodes::new(&place.rookery, &dir, &[NodeRole::Both; NODES as usize], &place.settings)?)
+                Box::new(Nodes::new(&common.rookery, &dir, &[NodeRole::Both; NODES as usize], &common.settings)?)
             }
-            Broker::Kafka if place.secure => bail!("SECURE=1 works only with BROKERS=rookery"),
+            Broker::Kafka if common.secure => bail!("SECURE=1 works only with BROKERS=rookery"),
             Broker::Kafka => Box::new(KafkaNodes::new(&arguments.kafka, &dir, NODES)?),
         };
         subjects.push(Subject { cluster, healed_at: BTreeMap::new() });
     }
     let versions: Vec<String> = subjects.iter().map(|s| s.cluster.version()).collect();
-    let place = CommonArguments { dir: Some(dir), ..place.clone() };
-    let mut bench = Bench::create(NODES, &place, stop, "gaps", &versions)?;
+    let common = CommonArguments { dir: Some(dir), ..common.clone() };
+    let mut bench = Bench::create(NODES, &common, stop, "gaps", &versions)?;
     let mut running = None;
     for action in &arguments.actions {
         for victim in &arguments.victims {
@@ -152,7 +152,7 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
                     running = Some(now);
                 }
                 for n in 1..=arguments.times {
-                    once(&mut bench, &mut subjects[now], (*action, *victim), n, arguments.rate)?;
+                    run_repetition(&mut bench, &mut subjects[now], (*action, *victim), n, arguments.rate)?;
                 }
             }
         }
@@ -163,7 +163,7 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
 }
 
 /// Runs one repetition.
-fn once(
+fn run_repetition(
     bench: &mut Bench,
     subject: &mut Subject,
     (action, victim): (Action, Victim),
@@ -187,12 +187,12 @@ fn once(
         Victim::Both => (controller, vec![controller, one, other]),
     };
     if let Some(healed_at) = healed_at.get(&node).max(healed_at.get(&other).filter(|_| action == Action::Link)) {
-        bench.stop.sleep(APART.saturating_sub(healed_at.elapsed() + BEFORE))?;
+        bench.stop.sleep(FAULT_SPACING.saturating_sub(healed_at.elapsed() + WARM_UP))?;
     }
     let target = bench.topic(cluster, "gaps", &leaders)?;
     let mut client = bench.client(Library::Librdkafka, Role::Producer, rate, 1, &target)?;
     let name = client.plan.name.clone();
-    bench.await_acks(&mut client, &target, BEFORE)?;
+    bench.await_acks(&mut client, &target, WARM_UP)?;
     let others = Port::all(NODES).into_iter().filter(|p| *p != Port::Node(node)).collect::<Vec<_>>();
     let cut = |from: &[Port]| bench.lab.cut("gap", &between(&[Port::Node(node)], from));
     let before = Clock::now();
@@ -206,7 +206,7 @@ fn once(
     let timeout = cluster.wait_timeout();
     let acked = probe::first_ack(&cluster.ids(), &target.topic, 0, 800 * crate::history::WRITER_STEP, timeout);
     let Some(acked) = acked else { bail!("nothing was acknowledged within {} s", timeout.as_secs()) };
-    bench.stop.sleep(if matches!(action, Action::Split | Action::Link) { AFTER_PARTIAL_CUT } else { AFTER })?;
+    bench.stop.sleep(if matches!(action, Action::Split | Action::Link) { PARTIAL_CUT_HOLD } else { HOLD })?;
     let after = Clock::now();
     match action {
         Action::Kill => {
@@ -244,7 +244,7 @@ fn once(
     let ours = cluster.name() == "rookery";
     let (producer_goal, probe_goal) = if ours { goals(action, victim) } else { (None, None) };
     let of = Case { case: &case, broker: cluster.name(), n };
-    bench.keep(&of, "longest gap of the producer", Unit::Seconds, producer_goal, vec![gap])?;
-    bench.keep(&of, "first ack of the probe", Unit::Seconds, probe_goal, vec![probe])?;
-    bench.keep(&of, "lost", Unit::Count, if ours { Goal::none() } else { None }, vec![lost as f64])
+    bench.store(&of, "longest gap of the producer", Unit::Seconds, producer_goal, vec![gap])?;
+    bench.store(&of, "first ack of the probe", Unit::Seconds, probe_goal, vec![probe])?;
+    bench.store(&of, "lost", Unit::Count, if ours { Goal::none() } else { None }, vec![lost as f64])
 }

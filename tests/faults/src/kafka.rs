@@ -63,17 +63,17 @@ impl DerefMut for KafkaNodes {
 
 impl KafkaNodes {
     /// Nodes that are not started yet; their data and logs will be in `dir`.
-    pub fn new(place: &KafkaArguments, dir: &Path, count: i32) -> Result<KafkaNodes> {
+    pub fn new(arguments: &KafkaArguments, dir: &Path, count: i32) -> Result<KafkaNodes> {
         let how = "`tests/clients/setup kafka` fetches Apache Kafka from Maven Central (needs java and mvn) and prints \
                    a folder: say KAFKA_LIBS=FOLDER/libs, or take kafka out of BROKERS=";
-        let libs = place.kafka_libs.as_ref().with_context(|| format!("no Apache Kafka here. {how}"))?;
+        let libs = arguments.kafka_libs.as_ref().with_context(|| format!("no Apache Kafka here. {how}"))?;
         let version = version(libs).with_context(|| format!("no Apache Kafka in {}. {how}", libs.display()))?;
         if Command::new("java").arg("-version").output().is_err() {
             bail!("Apache Kafka needs the command java: install default-jdk-headless (scripts/setup clients)");
         }
         let processes = Processes::new(dir, "kafka", count);
         let libs = fs::canonicalize(libs)?;
-        Ok(KafkaNodes { libs, heap: place.kafka_heap.clone(), version, dir: dir.to_owned(), processes })
+        Ok(KafkaNodes { libs, heap: arguments.kafka_heap.clone(), version, dir: dir.to_owned(), processes })
     }
 
     fn data_of(&self, id: i32) -> PathBuf {

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long the clients run before the first window.
-const WARM: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(5);
 /// The wait between the cluster becoming healthy and the next window.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The allowed ratio of the p99 latency to the steady-state p99.
@@ -49,7 +49,7 @@ pub struct LatencyArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: CommonArguments,
+    common: CommonArguments,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -89,19 +89,19 @@ struct Window {
 
 /// Measures each case on a cluster of its own.
 pub fn run(arguments: &LatencyArguments, stop: Stop) -> Result<ExitCode> {
-    let dir = arguments.place.directory_for("latency")?;
-    let place = CommonArguments { dir: Some(dir.clone()), ..arguments.place.clone() };
+    let dir = arguments.common.directory_for("latency")?;
+    let common = CommonArguments { dir: Some(dir.clone()), ..arguments.common.clone() };
     let nodes_of = |change: &Change| {
         let dir = dir.join(change.name().replace(' ', "-"));
         std::fs::create_dir_all(&dir)?;
-        Nodes::new(&place.rookery, &dir, &change.roles(), &place.settings)
+        Nodes::new(&common.rookery, &dir, &change.roles(), &common.settings)
     };
     let mut clusters = Vec::new();
     for change in &arguments.cases {
         clusters.push((*change, nodes_of(change)?));
     }
     let version = clusters.first().map(|(_, nodes)| nodes.version()).unwrap_or_default();
-    let mut bench = Bench::create(2 * BROKERS as i32, &place, stop, "latency", &[version])?;
+    let mut bench = Bench::create(2 * BROKERS as i32, &common, stop, "latency", &[version])?;
     let mut data = Vec::new();
     for (change, nodes) in &mut clusters {
         measure(&mut bench, nodes, *change, arguments)?;
@@ -117,7 +117,7 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
     let target = bench.topic(nodes, "latency", &[brokers.clone(), brokers].concat())?;
     let mut producer = bench.client(Library::Librdkafka, Role::Producer, arguments.rate, 1, &target)?;
     let consumer = bench.client(Library::Librdkafka, Role::Tail, 0.0, 0, &target)?;
-    bench.await_acks(&mut producer, &target, WARM)?;
+    bench.await_acks(&mut producer, &target, WARM_UP)?;
     let length = Duration::from_secs_f64(arguments.window);
     let mut windows = Vec::new();
     for n in 1..=arguments.times {
@@ -166,13 +166,13 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
         ] {
             let of = Case { case, broker: "rookery", n };
             let (acks, fetches) = latencies(&facts, &came, stretch);
-            bench.keep(&of, "produce → ack", Unit::Milliseconds, goal.clone(), acks)?;
-            bench.keep(&of, "produce → consumer", Unit::Milliseconds, goal, fetches)?;
+            bench.store(&of, "produce → ack", Unit::Milliseconds, goal.clone(), acks)?;
+            bench.store(&of, "produce → consumer", Unit::Milliseconds, goal, fetches)?;
         }
     }
     let of = Case { case: change.name(), broker: "rookery", n: windows.len() };
-    bench.keep(&of, "errors", Unit::Count, Goal::none(), vec![errors as f64])?;
-    bench.keep(&of, "lost", Unit::Count, Goal::none(), vec![lost as f64])?;
+    bench.store(&of, "errors", Unit::Count, Goal::none(), vec![errors as f64])?;
+    bench.store(&of, "lost", Unit::Count, Goal::none(), vec![lost as f64])?;
     nodes.stop_all()
 }
 

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The timeout of one write. A leader that hands over responds or exits within it.
 const WRITE_MAX: Duration = Duration::from_secs(2);
 /// The pause between a writer's records. It measures timing, not throughput.
-const BETWEEN: Duration = Duration::from_millis(2);
+const WRITE_PAUSE: Duration = Duration::from_millis(2);
 
 /// The time of the first acknowledgement, or `None` if none came within `timeout`. Each attempt
 /// sends a distinct value, counting up from `values`.
@@ -114,6 +114,6 @@ fn write_on(id: i32, topic: &str, p: i32, stop: &AtomicBool, values: &AtomicI64,
         }
         // After an error the connection is unusable.
         open = tried.ok().map(|(_, wire)| wire);
-        std::thread::sleep(BETWEEN);
+        std::thread::sleep(WRITE_PAUSE);
     }
 }

@@ -208,7 +208,7 @@ impl Leader {
 }
 
 /// Reads one partition.
-pub fn whole(nodes: &[i32], topic: &str, p: i32) -> Result<PartitionContents> {
+pub fn read_partition(nodes: &[i32], topic: &str, p: i32) -> Result<PartitionContents> {
     visit(nodes, topic, p, |_| ())
 }
 

@@ -19,7 +19,7 @@ use crate::nodes::{Nodes, Role as NodeRole};
 use crate::probe::Writers;
 use crate::reader::PartitionContents;
 use crate::run::{CommonArguments, NODES, seconds};
-use crate::workload::{Client, Goal as Target, Library, Role};
+use crate::workload::{Client, Library, Role, Target};
 use crate::{checkers, report};
 use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
@@ -27,9 +27,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long the clients run before the first restart.
-const WARM: Duration = Duration::from_secs(4);
+const WARM_UP: Duration = Duration::from_secs(4);
 /// The wait between the cluster becoming healthy and the next node's restart.
-const BETWEEN: Duration = Duration::from_secs(2);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
 
 /// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
@@ -44,34 +44,34 @@ pub struct RollingArguments {
     #[arg(long, env = "RATE", default_value_t = 500.0)]
     rate: f64,
     #[command(flatten)]
-    place: CommonArguments,
+    common: CommonArguments,
 }
 
 struct Restart {
     node: i32,
     began: Time,
-    well: Time,
+    healthy: Time,
     /// `None` unless both the old leader and its successor were seen to acknowledge a write.
     hand_over: Option<Time>,
     /// When the process had exited.
-    left: Time,
+    exited: Time,
 }
 
 /// Repeats the rolling restart, and prints the results.
 pub fn run(arguments: &RollingArguments, stop: Stop) -> Result<ExitCode> {
-    let dir = arguments.place.directory_for("rolling")?;
-    let place = CommonArguments { dir: Some(dir.clone()), ..arguments.place.clone() };
-    let mut nodes = Nodes::new(&place.rookery, &dir, &[NodeRole::Both; 3], &place.settings)?;
-    let mut bench = Bench::create(NODES, &place, stop, "rolling", &[nodes.version()])?;
+    let dir = arguments.common.directory_for("rolling")?;
+    let common = CommonArguments { dir: Some(dir.clone()), ..arguments.common.clone() };
+    let mut nodes = Nodes::new(&common.rookery, &dir, &[NodeRole::Both; 3], &common.settings)?;
+    let mut bench = Bench::create(NODES, &common, stop, "rolling", &[nodes.version()])?;
     nodes.start_all(&bench.lab, &bench.stop)?;
     for n in 1..=arguments.times {
-        once(&mut bench, &mut nodes, arguments, n)?;
+        run_repetition(&mut bench, &mut nodes, arguments, n)?;
     }
     bench.end(&nodes.data())
 }
 
 /// One repetition: restarts each of the three nodes.
-fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: usize) -> Result<()> {
+fn run_repetition(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: usize) -> Result<()> {
     nodes.await_healthy(&bench.stop)?;
     // Each node leads a partition of both topics until its turn comes. Later leaders do not matter.
     let target = bench.topic(nodes, "rolling", &[1, 2, 3, 1, 2, 3])?;
@@ -84,12 +84,12 @@ fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: u
         }
     }
     for producer in clients.iter_mut().filter(|c| c.plan.role == Role::Producer) {
-        bench.await_acks(producer, &target, WARM)?;
+        bench.await_acks(producer, &target, WARM_UP)?;
     }
     let mut restarts = Vec::new();
     for node in nodes.ids() {
         restarts.push(restart(bench, nodes, node, &probed)?);
-        bench.stop.sleep(BETWEEN)?;
+        bench.stop.sleep(RESTART_PAUSE)?;
     }
     let gone: Vec<String> = clients.iter_mut().filter_map(Client::unexpected_exit).collect();
     if !gone.is_empty() {
@@ -103,7 +103,7 @@ fn once(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArguments, n: u
         client.wait(CLIENT_TIMEOUT, &bench.stop)?;
         history.by.extend(bench.lines_of(&name)?.by);
     }
-    judge(bench, nodes, &target, arguments, n, &restarts, history)
+    record_results(bench, nodes, &target, arguments, n, &restarts, history)
 }
 
 /// Stops one node and starts it again.
@@ -116,14 +116,14 @@ fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Resu
     let began = Clock::now();
     nodes.signal(node, Signal::TERM)?;
     let status = nodes.wait(node)?;
-    let left = Clock::now();
+    let exited = Clock::now();
     if !status.success() {
         bail!("node {node} got SIGTERM and exited with {status}");
     }
     nodes.start(&bench.lab, node)?;
-    let well = nodes.await_healthy(&bench.stop)?;
+    let healthy = nodes.await_healthy(&bench.stop)?;
     let hand_over = hand_over(&writers.stop(), node, began);
-    Ok(Restart { node, began, well, hand_over, left })
+    Ok(Restart { node, began, healthy, hand_over, exited })
 }
 
 /// The time from the old leader's last acknowledgement to the first one from another node after the
@@ -135,7 +135,7 @@ fn hand_over(acks: &[(Time, i32)], old: i32, began: Time) -> Option<Time> {
     Some(first - last)
 }
 
-fn judge(
+fn record_results(
     bench: &mut Bench,
     nodes: &Nodes,
     target: &Target,
@@ -149,10 +149,10 @@ fn judge(
     let hand_overs: Vec<f64> = restarts.iter().filter_map(|r| r.hand_over).map(milliseconds).collect();
     let hand_over_texts: Vec<String> = hand_overs.iter().map(|ms| format!("{ms:.1}")).collect();
     let unseen = restarts.len() - hand_overs.len();
-    bench.keep(&of, "hand-over in the broker", Unit::Milliseconds, Goal::of(50.0, None), hand_overs)?;
-    bench.keep(&of, "hand-overs not seen", Unit::Count, Goal::none(), vec![unseen as f64])?;
-    let left = restarts.iter().map(|r| seconds(r.left - r.began)).collect();
-    bench.keep(&of, "SIGTERM → gone", Unit::Seconds, None, left)?;
+    bench.store(&of, "hand-over in the broker", Unit::Milliseconds, Goal::of(50.0, None), hand_overs)?;
+    bench.store(&of, "hand-overs not seen", Unit::Count, Goal::none(), vec![unseen as f64])?;
+    let exited = restarts.iter().map(|r| seconds(r.exited - r.began)).collect();
+    bench.store(&of, "SIGTERM → gone", Unit::Seconds, None, exited)?;
     let mut gap_texts = Vec::new();
     for library in &arguments.clients {
         let theirs = |name: &str| name.contains(&format!("-{}-", library.name()));
@@ -161,22 +161,22 @@ fn judge(
         let facts = Facts::of(&mine);
         let mut gaps = Vec::new();
         for r in restarts {
-            let gap = report::longest_gap(&facts, r.began, r.well);
+            let gap = report::longest_gap(&facts, r.began, r.healthy);
             let gap = gap.with_context(|| format!("no acknowledgement around the restart of node {}", r.node))?;
             gaps.push(milliseconds(gap));
         }
         gap_texts.push(gaps.iter().map(|ms| format!("{ms:.0}")).collect::<Vec<_>>().join(" "));
         let name = library.name();
-        bench.keep(&of, &format!("longest gap, {name}"), Unit::Milliseconds, Goal::of(None, 400.0), gaps)?;
+        bench.store(&of, &format!("longest gap, {name}"), Unit::Milliseconds, Goal::of(None, 400.0), gaps)?;
         // Errors during a client's startup are unrelated to the restarts.
         let errors = errors_since(&mine, restarts.first().map_or(0, |r| r.began));
         errors.iter().take(10).for_each(|error| report::print_line(&format!("{name}: {error}")));
-        bench.keep(&of, &format!("errors, {name}"), Unit::Count, Goal::none(), vec![errors.len() as f64])?;
+        bench.store(&of, &format!("errors, {name}"), Unit::Count, Goal::none(), vec![errors.len() as f64])?;
         let notices = mine.lines().filter(|(_, l)| matches!(l.op, Op::Notice { .. })).count();
-        bench.keep(&of, &format!("notices, {name}"), Unit::Count, None, vec![notices as f64])?;
+        bench.store(&of, &format!("notices, {name}"), Unit::Count, None, vec![notices as f64])?;
     }
     for p in 0..target.partitions {
-        let PartitionContents { leader, epoch, rows, batches } = bench.whole(&brokers, target, p)?;
+        let PartitionContents { leader, epoch, rows, batches } = bench.read_partition(&brokers, target, p)?;
         bench.journal.write(Op::Read { pass: 0, p, leader, epoch, rows: rows.clone(), batches: batches.clone() })?;
         let read = crate::history::Line { t: Clock::now(), op: Op::Read { pass: 0, p, leader, epoch, rows, batches } };
         history.by.push(("reader".to_owned(), vec![read]));
@@ -185,7 +185,7 @@ fn judge(
     for anomaly in anomalies.iter().take(10) {
         report::print_line(&format!("{}: {}", anomaly.name, anomaly.what));
     }
-    bench.keep(&of, "anomalies", Unit::Count, Goal::none(), vec![anomalies.len() as f64])?;
+    bench.store(&of, "anomalies", Unit::Count, Goal::none(), vec![anomalies.len() as f64])?;
     let (hand_over_texts, gaps) = (hand_over_texts.join(" "), gap_texts.join("; "));
     report::print_line(&format!("rolling restart {n}: hand-overs {hand_over_texts} ms; longest gaps {gaps} ms"));
     Ok(())

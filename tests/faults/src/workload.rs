@@ -139,7 +139,7 @@ pub struct Plan {
 
 /// The cluster and the topic that a client uses.
 #[derive(Debug, Clone)]
-pub struct Goal {
+pub struct Target {
     /// `HOST:PORT,…`
     pub bootstrap: String,
     pub topic: String,
@@ -153,18 +153,18 @@ pub struct Client {
 }
 
 impl Plan {
-    pub fn start(&self, lab: &Lab, runtimes: &ClientPaths, run: &Path, goal: &Goal) -> Result<Client> {
+    pub fn start(&self, lab: &Lab, paths: &ClientPaths, run: &Path, target: &Target) -> Result<Client> {
         let mut command = match self.library {
             Library::Librdkafka => {
-                let folder = runtimes.librdkafka.as_ref().context("no librdkafka: tests/faults/run sets it up")?;
+                let folder = paths.librdkafka.as_ref().context("no librdkafka: tests/faults/run sets it up")?;
                 let mut command = lab.command(self.library.namespace_port(), folder.join("venv/bin/python"));
-                command.arg("-B").arg(runtimes.programs.join("librdkafka.py"));
+                command.arg("-B").arg(paths.programs.join("librdkafka.py"));
                 command
             }
             Library::Java => {
-                let folder = runtimes.java.as_ref().context("no Java client: tests/faults/run sets it up")?;
+                let folder = paths.java.as_ref().context("no Java client: tests/faults/run sets it up")?;
                 let libraries = folder.join("libs");
-                let classes = java_classes(runtimes, folder)?;
+                let classes = java_classes(paths, folder)?;
                 let mut command = lab.command(self.library.namespace_port(), "java");
                 command.args(["-Xmx256M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]);
                 command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"]);
@@ -179,8 +179,8 @@ impl Plan {
         if let Some(credentials) = crate::security::credentials() {
             command.arg("--properties").arg(credentials.properties(self.library.name()));
         }
-        command.args(["--name", &self.name, "--bootstrap", &goal.bootstrap, "--topic", &goal.topic]);
-        command.args(["--partitions", &goal.partitions.to_string(), "--writer", &self.writer.to_string()]);
+        command.args(["--name", &self.name, "--bootstrap", &target.bootstrap, "--topic", &target.topic]);
+        command.args(["--partitions", &target.partitions.to_string(), "--writer", &self.writer.to_string()]);
         command.args(["--bytes", &self.record_bytes.to_string()]);
         command.args(["--rate", &self.rate.to_string(), "--group", &self.group, "--out"]).arg(&out);
         command.stdin(Stdio::piped()).stdout(errors.try_clone()?).stderr(errors).process_group(0);
@@ -190,9 +190,9 @@ impl Plan {
 }
 
 /// The Java programs, compiled into the library's `folder` once for each version of their sources.
-fn java_classes(runtimes: &ClientPaths, folder: &Path) -> Result<PathBuf> {
+fn java_classes(paths: &ClientPaths, folder: &Path) -> Result<PathBuf> {
     let sources = ["Workload.java", "ExactlyOnce.java", "Share.java", "Administration.java"]
-        .map(|file| runtimes.programs.join(file));
+        .map(|file| paths.programs.join(file));
     let mut hasher = DefaultHasher::new();
     for source in &sources {
         hasher.write(&std::fs::read(source)?);

@@ -28,7 +28,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
         missing.sort_unstable();
         if let Some(first) = missing.first() {
             let count = missing.len();
-            found.push((t, format!("group {group} committed {to} of partition {p}, {count} records were delivered to nobody, the first at {first}")));
+            found.push((t, format!("group {group} committed {to} of partition {p}, {count} records were delivered to no member, the first at {first}")));
         }
     }
     found

@@ -20,7 +20,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
         let Some((values, end, _)) = seen.get(&ack.p).filter(|(.., since)| ack.t < *since) else { continue };
         if !values.contains(&ack.v) {
             let place = match ack.o {
-                o if o < 0 => "at an offset that was not told".to_owned(),
+                o if o < 0 => "at an unknown offset".to_owned(),
                 o if o <= *end => format!("at {o}, which the log, ending at {end}, jumps over or holds otherwise"),
                 o => format!("at {o}, but the log ends at {end}"),
             };

@@ -25,7 +25,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     }
     for (t, by, error) in &facts.troubles {
         if OUT_OF_PLACE.iter().any(|e| error.contains(e)) && facts.polls.iter().any(|p| p.by == *by) {
-            found.push((*t, format!("{by} was told: {error}")));
+            found.push((*t, format!("{by} got the error {error}")));
         }
     }
     found

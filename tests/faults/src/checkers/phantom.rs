@@ -11,7 +11,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut found = Vec::new();
     for (t, who, p, o, v) in facts.observations() {
         let why = match facts.sent.get(&v) {
-            None => "nobody sent it".to_owned(),
+            None => "no client sent it".to_owned(),
             Some(_) if facts.failed.contains(&v) => "its client never sent it".to_owned(),
             Some((_, to, _)) if *to != p => format!("it was sent to partition {to}"),
             Some(_) => continue,

@@ -310,7 +310,7 @@ fn read_from(world: &mut World, node: i32, tag: &str, before: u64) -> Result<Opt
             if read.contains(&p) {
                 continue;
             }
-            match reader::whole(&[node], TOPIC, p) {
+            match reader::read_partition(&[node], TOPIC, p) {
                 Ok(whole) if whole.leader == node => {
                     read.push(p);
                     journal.write(Op::Poll { p, rows: whole.rows })?;

@@ -118,8 +118,9 @@ impl Filler {
 
     fn read_back(&self, world: &World) -> Result<()> {
         for (partition, acked) in &self.acked {
-            let whole =
-                retry_on_nodes(&[self.node], &world.stop, |node| reader::whole(&[node], &self.topic, *partition))?;
+            let whole = retry_on_nodes(&[self.node], &world.stop, |node| {
+                reader::read_partition(&[node], &self.topic, *partition)
+            })?;
             if let Some((offset, _)) = acked.iter().find(|record| !whole.rows.contains(record)) {
                 bail!("offset {offset} of partition {partition} is lost");
             }

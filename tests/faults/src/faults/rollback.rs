@@ -77,7 +77,9 @@ fn replace(from: &Path, to: &Path) -> Result<()> {
 }
 
 fn count_records(world: &World) -> Result<usize> {
-    super::retry_on_nodes(&world.nodes.ids(), &world.stop, |node| Ok(reader::whole(&[node], TOPIC, 0)?.rows.len()))
+    super::retry_on_nodes(&world.nodes.ids(), &world.stop, |node| {
+        Ok(reader::read_partition(&[node], TOPIC, 0)?.rows.len())
+    })
 }
 
 fn roll_back(world: &mut World, target: Target, with_outage: bool) -> Result<Box<dyn Active>> {

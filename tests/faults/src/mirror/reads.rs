@@ -61,7 +61,7 @@ pub fn log(side: Side, partition: Partition) -> Result<Log> {
     let scan = scan::partition(&nodes, &topic, partition.p, 0)?;
     ensure!(scan.stable == scan.end, "{partition} ends at {}, but is stable up to {}", scan.end, scan.stable);
     let visible: HashSet<Offset> = scan.rows.iter().map(|(o, ..)| *o).collect();
-    let whole = reader::whole(&nodes, &topic, partition.p)?;
+    let whole = reader::read_partition(&nodes, &topic, partition.p)?;
     let hidden = whole.rows.iter().map(|(o, _)| *o).filter(|o| !visible.contains(o)).collect();
     Ok(Log { side, leader: whole.leader, partition, rows: whole.rows, hidden })
 }

@@ -21,7 +21,7 @@ use crate::nodes::{Nodes, Role as NodeRole, counter, rack};
 use crate::queue::LOCK_SETTING;
 use crate::schedule::{Schedule, Turn};
 use crate::worker::Worker;
-use crate::workload::{Client, ClientPaths, Goal, Library, Plan, RECORD_BYTES, Role, slowdown};
+use crate::workload::{Client, ClientPaths, Library, Plan, RECORD_BYTES, Role, Target, slowdown};
 use crate::{reader, report, security};
 use anyhow::{Context, Result, bail};
 use rand::SeedableRng;
@@ -39,7 +39,7 @@ pub const PARTITIONS: i32 = 6;
 /// The topic of the plain workload.
 pub const TOPIC: &str = "faults";
 /// The least time that the clients run before the first fault.
-const WARM: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(5);
 /// How long healing, groups and clients may take before they count as stuck. It is long enough to
 /// reopen a store whose disk has failed several times.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -90,7 +90,7 @@ pub struct RunArguments {
     #[arg(long, env = "ROOKERY_OLD")]
     rookery_old: Option<PathBuf>,
     #[command(flatten)]
-    place: CommonArguments,
+    common: CommonArguments,
 }
 
 /// The options that all runs and measurements share: paths and node settings.
@@ -113,7 +113,7 @@ pub struct CommonArguments {
     pub keep: bool,
     /// The paths of the client libraries
     #[command(flatten)]
-    pub runtimes: ClientPaths,
+    pub paths: ClientPaths,
 }
 
 impl CommonArguments {
@@ -158,9 +158,9 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     }
     let has_mirror = arguments.workloads.contains(&Workload::Mirror);
     let lab = Lab::create(if has_mirror { crate::mirror::SOURCE } else { NODES })?;
-    let dir = arguments.place.directory_for(&seed.to_string())?;
+    let dir = arguments.common.directory_for(&seed.to_string())?;
     let roles = [NodeRole::Both; NODES as usize];
-    let mut settings = arguments.place.settings.clone();
+    let mut settings = arguments.common.settings.clone();
     if arguments.workloads.contains(&Workload::Compaction) {
         settings.insert(0, exactly_once::CLEANER_SETTING.to_owned());
     }
@@ -177,7 +177,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     if is_tiered {
         settings.splice(0..0, bucket.settings());
     }
-    let nodes = Nodes::new(&arguments.place.rookery, &dir, &roles, &settings)?;
+    let nodes = Nodes::new(&arguments.common.rookery, &dir, &roles, &settings)?;
     let header = Header {
         seed,
         seconds: arguments.seconds,
@@ -193,7 +193,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     let length =
         if arguments.once { format!("{} faults", schedule.round()) } else { format!("{} s", arguments.seconds) };
     let features = [
-        (arguments.place.secure, "secured, "),
+        (arguments.common.secure, "secured, "),
         (is_tiered, "tiered, "),
         (needs.contains(&Need::SecondDisks), "two log directories, "),
     ];
@@ -212,7 +212,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         clocks: Shim::none(),
         syncs: Shim::none(),
         sectors: Shim::none(),
-        programs: arguments.place.runtimes.programs.clone(),
+        programs: arguments.common.paths.programs.clone(),
         scratch: dir.clone(),
         held: Default::default(),
     };
@@ -220,7 +220,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
         world,
         journal,
         dir,
-        goal: Goal { bootstrap: String::new(), topic: TOPIC.into(), partitions: PARTITIONS },
+        target: Target { bootstrap: String::new(), topic: TOPIC.into(), partitions: PARTITIONS },
         workload_topics: exactly_once::topics(&arguments.workloads, &arguments.clients),
         clients: Vec::new(),
         queue_writers: Vec::new(),
@@ -253,7 +253,7 @@ pub fn run(arguments: &RunArguments, stop: Stop) -> Result<ExitCode> {
     drop(run);
     let code = report::check_stored(&dir)?;
     // The data of a run that passed is not needed for debugging.
-    if code == ExitCode::SUCCESS && !arguments.place.keep {
+    if code == ExitCode::SUCCESS && !arguments.common.keep {
         // Directories on loop devices disappeared when those were unmounted.
         data.iter().filter(|data| data.exists()).try_for_each(std::fs::remove_dir_all)?;
         crate::faults::remove_snapshots(&dir)?;
@@ -266,7 +266,7 @@ struct Run {
     world: World,
     journal: Journal,
     dir: PathBuf,
-    goal: Goal,
+    target: Target,
     /// The topics of the transactional and compacted workloads.
     workload_topics: Vec<String>,
     clients: Vec<Client>,
@@ -291,7 +291,7 @@ impl Run {
         }
         let World { lab, nodes, stop, .. } = &mut self.world;
         nodes.start_all(lab, stop)?;
-        self.goal.bootstrap = nodes.bootstrap();
+        self.target.bootstrap = nodes.bootstrap();
         // Each node leads as many partitions as the others.
         let turns = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];
         let replicas: Vec<Vec<i32>> = turns.iter().cycle().take(usize::try_from(PARTITIONS)?).cloned().collect();
@@ -329,11 +329,11 @@ impl Run {
                     ]
                     .concat(),
                 };
-                self.clients.push(plan.start(&self.world.lab, &arguments.place.runtimes, &self.dir, &self.goal)?);
+                self.clients.push(plan.start(&self.world.lab, &arguments.common.paths, &self.dir, &self.target)?);
             }
         }
         self.journal.write(Op::Phase { name: Phase::Warm })?;
-        self.rest(WARM, "the start")?;
+        self.rest(WARM_UP, "the start")?;
         // No client runs in the last node's rack.
         self.wait_for("consumers are referred to followers", WAIT_TIMEOUT, |_| {
             let referrals = counter(NODES, "rookery_fetch_referrals_total")?;
@@ -451,8 +451,8 @@ impl Run {
         }
         let healed = record_phase(&self.journal, FaultPhase::Heal, String::new())?;
         self.set_administration(Mode::Writing);
-        let well = self.await_healthy()?;
-        if well {
+        let is_healthy = self.await_healthy()?;
+        if is_healthy {
             let normal = record_phase(&self.journal, FaultPhase::Normal, String::new())?;
             report::print_line(&format!(
                 "      broken for {:.1} s, healthy after {:.1} s",
@@ -546,7 +546,7 @@ impl Run {
         let nodes = self.world.nodes.ids();
         let mut values = self.own_values();
         for p in 0..PARTITIONS {
-            let (topic, nodes) = (self.goal.topic.clone(), nodes.clone());
+            let (topic, nodes) = (self.target.topic.clone(), nodes.clone());
             self.wait_for(&format!("{what} ({p})"), WAIT_TIMEOUT, |run| {
                 let (_, described) = reader::describe(&nodes, &topic)?;
                 let leader = described.partitions.iter().find(|d| d.partition_index == p).map_or(-1, |d| d.leader_id);
@@ -655,12 +655,12 @@ impl Run {
 
     /// Reads every partition into the history, and returns their end offsets.
     fn read_all(&mut self, pass: u32) -> Result<Vec<i64>> {
-        let (nodes, topic) = (self.world.nodes.ids(), self.goal.topic.clone());
+        let (nodes, topic) = (self.world.nodes.ids(), self.target.topic.clone());
         let mut ends = Vec::new();
         for p in 0..PARTITIONS {
             let mut found = None;
             self.wait_for(&format!("partition {p} can be read, pass {pass}"), WAIT_TIMEOUT, |_| {
-                found = Some(reader::whole(&nodes, &topic, p)?);
+                found = Some(reader::read_partition(&nodes, &topic, p)?);
                 Ok(Vec::new())
             })?;
             if let Some(reader::PartitionContents { leader, epoch, rows, batches }) = found {
