@@ -49,7 +49,9 @@ pub(super) enum HelloError {
     Truncated,
     #[error("the handshake has an invalid field")]
     Field,
-    #[error("the nodes share no cluster secret; check cluster.secret.file and peer.security on both")]
+    #[error(
+        "the nodes share no cluster secret; check cluster.secret or cluster.secret.file, and peer.security, on both"
+    )]
     Unauthenticated,
 }
 

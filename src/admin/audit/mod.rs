@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 
-const DISABLED: &str = "the audit log is off: see audit.log.enable and cluster.secret.file";
+const DISABLED: &str = "the audit log is off: see audit.log.enable, and cluster.secret or cluster.secret.file";
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// The entries that one request collects from all nodes together.

@@ -5,6 +5,7 @@ use super::chain::{Chain, NumberedEvent};
 use super::{Scene, Why};
 use crate::Problem;
 use crate::events::{because, set, transition};
+use crate::previews::words::counted;
 use crate::stalls::ClusterStalls;
 use rookery_raft::controller::balancer_control::maintenance_deadline;
 use rookery_raft::controller::log_election::{WAIT_FOR_ABSENT, WAIT_FOR_RUNNING};
@@ -259,9 +260,9 @@ impl Diagnosis<'_> {
         }
         if p.isr.len() < self.min_isr {
             chain.now(format!(
-                "{} of {} replicas are in sync, but min.insync.replicas is {}: writes with acks=all are refused",
+                "it has {} of {} in sync, but min.insync.replicas is {}: writes with acks=all are refused",
                 p.isr.len(),
-                p.replicas.len(),
+                counted(p.replicas.len(), "replica"),
                 self.min_isr
             ));
             clauses.push("below min.insync.replicas: writes with acks=all are refused".to_owned());

@@ -65,7 +65,7 @@ fn an_under_replicated_partition_names_the_broker_that_it_waits_for() {
     // Both are needed by min.insync.replicas, so nothing was committed without broker 3: it leads.
     assert!(why.summary.starts_with("leader 3 (epoch 1), in sync {3} of {2, 3}; broker 2 fenced"), "{}", why.summary);
     assert!(why.summary.ends_with("writes with acks=all are refused"), "{}", why.summary);
-    assert!(texts(&why).contains("1 of 2 replicas are in sync, but min.insync.replicas is 2"), "{}", texts(&why));
+    assert!(texts(&why).contains("1 of 2 replicas in sync, but min.insync.replicas is 2"), "{}", texts(&why));
     assert_eq!(why.waiting_for.as_deref(), Some("broker 2 to come back and catch up"));
     assert_eq!(why.what_to_do.as_deref(), Some("bring broker 2 back"));
     scenario.create("three", &[1, 2, 3]);

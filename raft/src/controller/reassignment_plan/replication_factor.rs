@@ -6,6 +6,7 @@
 use super::{Brokers, Partition, neighbours};
 use crate::controller::PartitionReassignment;
 use crate::ids::TopicPartition;
+use crate::image::config_def::words::counted;
 use crate::image::{MetadataImage, PartitionRegistration, TopicImage};
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -13,8 +14,9 @@ use std::num::NonZeroUsize;
 /// Too few brokers can take a new replica.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{partition} cannot have {requested} replicas: only {possible} broker(s) hold it already, or are running and not \
-     drained; start or add a broker"
+    "{partition} cannot have {requested} replicas: it can use only {} (those that hold it already, or are running \
+     and not drained); start or add a broker",
+    counted(possible, "broker")
 )]
 pub struct UnreachableFactor {
     partition: TopicPartition,

@@ -230,7 +230,7 @@ fn a_new_replication_factor_spreads_over_racks_and_brokers_and_keeps_preferred_l
         assert_eq!(factor_plan(&cluster, factor), Ok(vec![]));
     }
     let refused = factor_plan(&cluster, 7).expect_err("there are six brokers").to_string();
-    assert!(refused.starts_with("t-0 cannot have 7 replicas: only 6 broker(s)"), "{refused}");
+    assert!(refused.starts_with("t-0 cannot have 7 replicas: it can use only 6 brokers"), "{refused}");
 }
 
 #[test]
