@@ -14,7 +14,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::topics::is_internal;
 use rookery_raft::ids::NodeId;
 use rookery_raft::image::MetadataImage;
-use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS};
+use rookery_raft::image::config_def::{FOLLOWER_THROTTLED_RATE, FOLLOWER_THROTTLED_REPLICAS, is_listed_replica};
 use rookery_raft::record::{ConfigResource, ConfigResourceType};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,10 +105,7 @@ pub fn rate_of(image: &MetadataImage, change: &ReplicaChange) -> Option<u64> {
     let topic: &str = &change.partition.topic;
     let partition = change.partition.partition;
     let list = value(image, &ConfigResource::topic(topic))?;
-    let is_listed = |broker: &NodeId| {
-        let replica = format!("{partition}:{broker}");
-        list.split(',').map(str::trim).any(|entry| entry == ALL || entry == replica)
-    };
+    let is_listed = |broker: &NodeId| is_listed_replica(list, partition, *broker);
     change.adding.iter().copied().filter(is_listed).filter_map(|broker| broker_rate(image, broker)).min()
 }
 
