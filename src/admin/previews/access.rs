@@ -88,6 +88,12 @@ fn entry(acl: &AclBinding, id: Uuid) -> Result<AccessControlEntry, Problem> {
     Ok(AccessControlEntry { id, resource_type, resource_name, pattern_type, principal, host, operation, permission })
 }
 
+/// Why some of the ACLs cannot be created. One that is stored can always be repeated.
+fn refusals(image: &MetadataImage, created: &[AclBinding]) -> BTreeSet<String> {
+    let is_stored = |acl: &AclBinding| entry(acl, Uuid::nil()).is_ok_and(|new| image.acls.find(&new).is_some());
+    created.iter().filter(|acl| !is_stored(acl)).filter_map(|acl| unmatchable::check_acl(acl).err()).collect()
+}
+
 struct Comparison {
     security: Arc<Security>,
     /// `None` unless ACLs are enforced, so that every user is an administrator.
@@ -103,8 +109,7 @@ struct Comparison {
 impl Comparison {
     fn describe(&self) -> ChangePreview {
         let mut preview = ChangePreview::default();
-        let refusals = self.change.create_acls.iter().filter_map(|acl| unmatchable::check_acl(acl).err());
-        preview.obstacles.extend(BTreeSet::from_iter(refusals));
+        preview.obstacles.extend(refusals(&self.before, &self.change.create_acls));
         preview.warnings.extend(BTreeSet::from_iter(self.change.create_acls.iter().filter_map(taken_literally)));
         let you = inert(self.principal.as_str());
         let may = |acls: &AclsImage, operation| self.allows(acls, &self.principal, self.address, operation);
@@ -192,4 +197,28 @@ fn taken_literally(acl: &AclBinding) -> Option<String> {
             inert(name)
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rookery_testing::scenario::Scenario;
+
+    #[test]
+    fn an_acl_that_matches_nothing_is_an_obstacle_only_until_it_is_stored() {
+        let acl = AclBinding {
+            resource_type: "TOPIC".into(),
+            resource_name: "a,b".into(),
+            pattern_type: "LITERAL".into(),
+            principal: "User:erin".into(),
+            host: "*".into(),
+            operation: "READ".into(),
+            permission: "ALLOW".into(),
+        };
+        let change = ProposedAccess { create_acls: vec![acl], ..Default::default() };
+        let scenario = Scenario::with_brokers(1);
+        assert_eq!(refusals(&scenario.image, &change.create_acls).len(), 1);
+        let Ok(after) = changed(&scenario.image, &change) else { panic!("the ACL can be stored") };
+        assert!(refusals(&after, &change.create_acls).is_empty());
+    }
 }
