@@ -2063,6 +2063,7 @@ interface Schemas {
   };
   ChangePreview: {
     details: Array<string>;
+    is_protected?: boolean;
     losses: Array<string>;
     obstacles: Array<string>;
     records?: Int64 | null;

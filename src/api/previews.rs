@@ -245,6 +245,9 @@ pub struct ChangePreview {
     pub warnings: Vec<String>,
     /// Why the change would be refused now.
     pub obstacles: Vec<String>,
+    /// For `delete_topic`: whether deletion protection prevents it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_protected: bool,
 }
 
 impl ChangePreview {

@@ -7,7 +7,7 @@ import { href, navigate } from "../../lib/router.js";
 import { mayOnCluster } from "../../lib/session.js";
 import { confirmDestructive, dialog, field, menu, notice, toast } from "../../lib/ui.js";
 import { moveTopic } from "../operations/move-topic.js";
-import { liftProtection, PROTECTION, protect } from "./protection.js";
+import { liftProtection, protect } from "./protection.js";
 import { holdsClusterState } from "./writer.js";
 
 /** @typedef {import("../../lib/api.js").Schema<"TopicDetails">} TopicDetails */
@@ -81,8 +81,8 @@ async function deleteTopic(name, mayConfigure) {
   const path = { topic_name: name };
   const { topic_id } = await api.get("/admin/v1/topics/{topic_name}", { path, query: { limit: 1 } });
   const preview = await previewOf({ action: "delete_topic", topic: name });
+  if (preview.is_protected) return void (await liftProtection(name, mayConfigure));
   const [obstacle] = preview.obstacles;
-  if (obstacle?.startsWith(PROTECTION)) return void (await liftProtection(name, mayConfigure));
   if (obstacle) throw new Error(obstacle);
   await confirmDestructive({
     title: `Delete ${name}?`,

@@ -6,6 +6,7 @@ use crate::{Api, Caller, Problem, named};
 use rookery_api::{ChangePreview, ProposedOffset};
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use rookery_raft::controller::check_deletable;
+use rookery_raft::controller::topic_rules::is_protected;
 use rookery_raft::ids::TopicPartition;
 use rookery_raft::record::AclOperation::{Delete, Describe};
 use rookery_replica::ReplicaError;
@@ -21,6 +22,7 @@ pub async fn of_topic(api: &Api, caller: &Caller, name: &str, brief: bool) -> Re
     let mut preview = ChangePreview::default();
     if caller.may(Action::topic(Delete, name)) || caller.may(Action::cluster(Delete)) {
         preview.obstacles.extend(check_deletable(&image, topic).err().map(|error| error.to_string()));
+        preview.is_protected = is_protected(&image, name);
     } else {
         preview.obstacles.push(lacks_delete(caller, name));
     }

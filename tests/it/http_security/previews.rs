@@ -104,7 +104,9 @@ fn a_deletion_preview_names_the_groups_that_the_caller_may_describe() {
     assert_eq!([&found["records"], &found["unread"]], [&json!(3), &json!([{ "group": "hidden", "records": 2 }])]);
     run(&cluster, "config set topic t deletion.protection.enable=true");
     let whole = json!({ "action": "delete_topic", "topic": "t" });
-    assert_contains(preview(&cluster, &admin, &whole)["obstacles"][0].as_str().unwrap(), &["deletion.protection"]);
+    let protected = preview(&cluster, &admin, &whole);
+    assert_contains(protected["obstacles"][0].as_str().unwrap(), &["deletion.protection"]);
+    assert_eq!(protected["is_protected"], true);
 
     let alice = admin.create_alice();
     for change in [&whole, &oldest, &json!({ "action": "delete_group", "group": "hidden" })] {
