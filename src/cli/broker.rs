@@ -9,8 +9,8 @@ use super::reassign::waiting::{StallNotices, across_restarts, stalls};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use rookery_api::{
-    BrokerState, BrokerSummary, ChangePreview, ChangePreviews, Drain, PreviewRequest, ProposedAction, ProposedChange,
-    QuorumInfo, StorageView,
+    BrokerState, BrokerSummary, ChangePreview, ChangePreviews, ClusterHealth, Drain, PreviewRequest, ProposedAction,
+    ProposedChange, QuorumInfo, StorageView,
 };
 use rookery_raft::shell;
 use serde_json::json;
@@ -151,15 +151,28 @@ fn confirm_removal(http: &HttpAddress, id: i32, confirm: Confirm) -> Result<()> 
     let request = PreviewRequest { changes: vec![change], ..Default::default() };
     let lacks_route = |refusal: &Refusal| refusal.detail.starts_with("no such resource");
     let preview = match http.post("/admin/v1/previews", &request, super::http::CHANGE_MAX) {
-        Err(error) if error.downcast_ref::<Refusal>().is_some_and(lacks_route) => {
-            ChangePreview::missing("the node has an older release")
-        }
+        Err(error) if error.downcast_ref::<Refusal>().is_some_and(lacks_route) => removal_by_health(http, id),
         response => {
             Typed::<ChangePreviews>::parse(response?)?.body.previews.pop().context("the response has no preview")?
         }
     };
     ensure!(preview.obstacles.is_empty(), "{}", preview.obstacles.join("; "));
     confirm.ask_if(!preview.losses.is_empty(), preview.lines(), &format!("Remove broker {id}?"))
+}
+
+/// Stands in for the preview on a node of 0.4.0, whose health names differing retention defaults.
+fn removal_by_health(http: &HttpAddress, id: i32) -> ChangePreview {
+    let retention = match http.get::<ClusterHealth>("/admin/v1/health") {
+        Ok(health) => health.body.checks.into_iter().find(|check| check.name == "retention").map(|check| check.found),
+        Err(error) => Some(format!("cannot compare the brokers' retention defaults: {error}")),
+    };
+    let loss =
+        retention.map(|found| format!("{found}; if only broker {id} has the longest, removing it deletes older data"));
+    let warning = format!(
+        "the disks of broker {id} are not checked, and may hold records that the leaders lack: keep them unless \
+         `rookery broker drain {id}` finished without a warning"
+    );
+    ChangePreview { losses: Vec::from_iter(loss), warnings: vec![warning], ..Default::default() }
 }
 
 fn list(brokers: &[Typed<BrokerState>]) -> String {
