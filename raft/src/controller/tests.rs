@@ -191,7 +191,6 @@ impl Cluster {
         }
     }
 
-    /// A topic of one partition on these brokers.
     fn create_on(&mut self, name: &str, replicas: &[i32]) -> TopicIdPartition {
         let topic = NewTopic {
             name: name.into(),

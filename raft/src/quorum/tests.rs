@@ -690,7 +690,6 @@ fn a_wiped_voter_rejoins_although_the_leader_dies_while_adding_it() {
     });
 }
 
-/// The node ids of the image's voters.
 fn voters_of(image: &MetadataImage) -> Vec<i32> {
     image.cluster.voters().iter().map(|voter| voter.id.node_id.0).collect()
 }

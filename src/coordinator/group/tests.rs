@@ -256,7 +256,6 @@ fn sync_group_is_refused_for_a_wrong_member_generation_or_protocol_and_during_a_
     assert_eq!(sync_error(&mut bench, &|_| {}), Some(RebalanceInProgress));
 }
 
-/// A stable group of one static member.
 fn stable_static(bench: &mut Bench) -> JoinGroupResponse {
     let waiting = bench.send(GroupRequest::Join(join_static("g", "i")));
     bench.pass(seconds(3));

@@ -25,7 +25,6 @@ pub fn random_batch(rng: &mut StdRng) -> Bytes {
     builder.build().expect("a valid batch").into_bytes()
 }
 
-/// The batches from `from` that end below `end`.
 pub fn batches(log: &PartitionLog, mut from: i64, end: i64) -> Vec<RecordBatch> {
     let mut batches = Vec::new();
     loop {

@@ -247,7 +247,6 @@ impl Log {
         delta
     }
 
-    /// Appends one entry and publishes it to `manager`.
     pub fn append_and_publish(&mut self, manager: &ReplicaManager, records: &[MetadataRecord]) {
         let delta = self.entry(records);
         manager.on_metadata_update(&delta, &self.0);

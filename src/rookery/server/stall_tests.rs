@@ -204,7 +204,6 @@ async fn a_reserve_file_that_cannot_be_created_is_reported_until_it_is() {
 
 const LARGE_BYTES: usize = 10_000;
 
-/// Voters in memory.
 #[derive(Default)]
 struct Voters {
     running: Mutex<BTreeMap<NodeId, MetadataQuorum>>,

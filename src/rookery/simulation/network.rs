@@ -142,7 +142,6 @@ pub(super) struct End<'a> {
     pub paused: bool,
 }
 
-/// A request that has arrived.
 pub(super) struct Arrival {
     pub to: NodeId,
     pub from: PeerIdentity,

@@ -182,7 +182,6 @@ fn ack_of(op: &Op) -> Option<i32> {
 pub struct Case<'c> {
     /// The scenario, such as `kill leader`.
     pub case: &'c str,
-    /// The broker implementation.
     pub broker: &'c str,
     /// The repetition, from 1.
     pub n: usize,

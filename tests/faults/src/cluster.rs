@@ -24,7 +24,6 @@ pub trait Cluster: DerefMut<Target = Processes> {
     /// The broker's name in tables.
     fn name(&self) -> &'static str;
     fn version(&self) -> String;
-    /// The timeout of every wait for the cluster.
     fn wait_timeout(&self) -> Duration;
     fn start(&mut self, lab: &Lab, id: i32) -> Result<()>;
     /// Fails, with the reason, while the node does not serve clients.

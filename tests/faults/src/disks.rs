@@ -114,7 +114,6 @@ impl Disk {
         Ok(disk)
     }
 
-    /// The directory for the node's data.
     pub fn data(&self) -> PathBuf {
         self.mount.join("data")
     }

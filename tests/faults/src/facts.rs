@@ -54,7 +54,6 @@ pub struct Poll<'a> {
     pub by: &'a str,
     /// The partition.
     pub p: i32,
-    /// Offset and value.
     pub rows: &'a [(Offset, Value)],
 }
 

@@ -61,7 +61,6 @@ pub enum Unit {
 pub struct Figure {
     /// The scenario, such as `kill leader`.
     pub case: String,
-    /// The broker implementation.
     pub broker: String,
     /// What was measured, such as `producer`.
     pub figure: String,

@@ -162,7 +162,6 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
     bench.end(&data)
 }
 
-/// Runs one repetition.
 fn run_repetition(
     bench: &mut Bench,
     subject: &mut Subject,

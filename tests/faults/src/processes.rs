@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 /// A node that has not exited within this time is stuck.
 const STOP_MAX: Duration = Duration::from_secs(40);
 
-/// The process and the log of one node.
 struct Process {
     id: i32,
     child: Option<Child>,
@@ -45,7 +44,6 @@ impl Processes {
         self.0.iter_mut().find(|n| n.id == id).expect("ids come from this list")
     }
 
-    /// Starts a node with this command.
     pub fn spawn(&mut self, id: i32, mut command: Command) -> Result<()> {
         let node = self.node(id);
         if node.child.is_some() {
@@ -57,7 +55,6 @@ impl Processes {
         Ok(())
     }
 
-    /// Sends a signal to a node's process.
     pub fn signal(&mut self, id: i32, signal: Signal) -> Result<()> {
         let pid = self.pid(id)?;
         kill_process(pid, signal).with_context(|| format!("signalling node {id}"))
@@ -68,7 +65,6 @@ impl Processes {
         Pid::from_raw(child.id().cast_signed()).context("no pid")
     }
 
-    /// Waits for a node's process to exit.
     pub fn wait(&mut self, id: i32) -> Result<ExitStatus> {
         let end = Instant::now() + STOP_MAX;
         loop {
@@ -111,7 +107,6 @@ impl Processes {
         gone
     }
 
-    /// The last line of a node's log.
     pub fn last_line(&mut self, id: i32) -> String {
         let mut text = String::new();
         if let Ok(mut file) = File::open(&self.node(id).log) {

@@ -34,7 +34,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The result of reading a whole partition.
 pub struct PartitionContents {
     pub leader: i32,
-    /// Its leader epoch.
     pub epoch: i32,
     /// The offset and value of every record.
     pub rows: Vec<(Offset, Value)>,
@@ -207,7 +206,6 @@ impl Leader {
     }
 }
 
-/// Reads one partition.
 pub fn read_partition(nodes: &[i32], topic: &str, p: i32) -> Result<PartitionContents> {
     visit(nodes, topic, p, |_| ())
 }

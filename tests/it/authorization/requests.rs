@@ -13,7 +13,6 @@ pub const TOPIC_CONFIGS: i8 = 2;
 pub const BROKER_CONFIGS: i8 = 4;
 pub const GROUP_CONFIGS: i8 = 32;
 
-/// Partition 0, with all defaults.
 pub fn partition_zero<P: Default>() -> Vec<P> {
     vec![P::default()]
 }

@@ -13,7 +13,6 @@ fn await_offset(cluster: &Cluster, group: &str, offset: i64) {
     cluster.until(&format!("{group} is at {offset}"), || (committed(cluster, group) == Some(offset)).then_some(()));
 }
 
-/// The first offset that the group gets.
 fn first_offset(cluster: &Cluster, group: &str) -> i64 {
     cluster.until(&format!("{group} has an offset"), || committed(cluster, group))
 }

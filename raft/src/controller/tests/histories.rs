@@ -193,7 +193,6 @@ impl History {
         }
     }
 
-    /// One of the broker's replicas.
     fn replica_of(&self, broker: i32, pick: &prop::sample::Index) -> Option<TopicIdPartition> {
         let all = self.cluster.image.topics.partitions();
         let its: Vec<_> = all.filter(|(_, p)| p.replicas.contains(&NodeId(broker))).map(|(id, _)| id).collect();

@@ -4,7 +4,6 @@ use super::*;
 use crate::controller::ControllerError;
 use crate::record::{ConfigResourceType, MetadataRecord, encode_records};
 
-/// The frames of earlier releases.
 const RELEASED_FRAME_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 60_000;
 /// This many values exceed a frame of earlier releases.

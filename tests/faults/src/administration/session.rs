@@ -165,7 +165,6 @@ impl Session {
         succeeded(response.responses.iter().map(|r| r.error_code).filter(|c| *c != ErrorCode::UnknownTopicId.code()))
     }
 
-    /// Adds one partition to a topic that has `count`.
     pub(super) fn add_partition(&mut self, topic: &MetadataResponseTopic, count: i32) -> Result<()> {
         // Kafka requires the replication factor of partition 0.
         let mut broker_ids = self.all_replicas(count);

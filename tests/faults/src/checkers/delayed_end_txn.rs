@@ -8,7 +8,6 @@
 use crate::exactly_once::{Action, Ledger};
 use crate::history::Time;
 
-/// The anomaly's name.
 pub const NAME: &str = "tv1-delayed-end-txn";
 /// Nanoseconds. Longer than a fault, and TCP's retransmission after it, can delay a request.
 const DELAY_MAX: Time = 30_000_000_000;

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 const SECTOR: u64 = 4096;
 /// Such a record contains the whole sector after the one in which it begins.
 const RECORD_BYTES: usize = 2 * SECTOR as usize;
-/// The wait for the repair.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const UNREADABLE: &str = "rookery_storage_unreadable_sectors_total";

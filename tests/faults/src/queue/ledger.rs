@@ -110,7 +110,6 @@ impl RecordHistory<'_> {
 #[derive(Debug, Default)]
 pub struct Ledger<'a> {
     pub sent: BTreeMap<Value, Sent>,
-    /// The transaction of each value.
     pub transactions: BTreeMap<Value, Transaction>,
     /// The redrive requests, in order.
     pub redrives: Vec<&'a Redrive>,

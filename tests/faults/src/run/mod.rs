@@ -32,7 +32,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-/// The number of nodes.
 pub const NODES: i32 = 3;
 /// The partition count of [`TOPIC`] and of the transactional and compacted topics.
 pub const PARTITIONS: i32 = 6;

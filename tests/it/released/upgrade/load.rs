@@ -12,7 +12,6 @@ pub const READ: &str = "read";
 /// The number of its records.
 pub const COMMITTABLE: usize = 1000;
 
-/// All that the cluster has acknowledged.
 #[derive(Default)]
 pub struct Acknowledged {
     /// Each topic, with the number of its records.

@@ -52,7 +52,6 @@ struct Node {
     snapshots: Vec<Disk>,
     is_down: bool,
     has_been_in_isr: bool,
-    /// The leader epoch of its last fetch.
     fetched_in: Option<LeaderEpoch>,
 }
 

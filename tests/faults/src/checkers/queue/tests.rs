@@ -86,7 +86,6 @@ impl HistoryBuilder {
             .queue(Event::DeadLetters { group: ORDERED.into(), records: letters.to_vec() })
     }
 
-    /// Continues at this time.
     fn at(self, t: Time) -> Self {
         Self { t: t * MILLISECOND, ..self }
     }
