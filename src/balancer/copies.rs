@@ -105,7 +105,8 @@ impl Copies {
         counts
     }
 
-    /// The polls for the brokers that take part in a move.
+    /// The requests for load reports (*polls*) to the brokers that take part in a move. Each also
+    /// tells a receiver its copy rate.
     pub fn polls(&self, load: &LoadTracker, config: &Config) -> BTreeMap<NodeId, Poll> {
         let mut polls: BTreeMap<NodeId, Poll> = BTreeMap::new();
         for (id, running) in &self.running {
@@ -169,6 +170,7 @@ impl Copies {
             }
             let MoveMark { reason, from, to, .. } = &running.mark;
             let is_stuck = now >= running.progressed_at + timeout && !mutation!(KeepStuckCopy);
+            // A repair is needless once the failed broker is back, unless it is half done.
             let is_needless = *reason == MoveReason::Repair
                 && from.iter().all(|broker| to.contains(broker) || !history.is_down(*broker))
                 && !running.behind.is_empty()

@@ -31,6 +31,7 @@ impl History {
         let mut history =
             Self { brokers: BTreeMap::new(), topics: image.topics.clone(), reassigned_at: BTreeMap::new() };
         history.update_brokers(image, now);
+        // Brokers that are already up when this controller starts have not just returned.
         history.brokers.values_mut().for_each(|broker| broker.returned_at = None);
         history
     }

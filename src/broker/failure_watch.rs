@@ -154,7 +154,7 @@ impl FailureWatch {
                     }
                     event = gossip.recv(), if gossip_open => match event {
                         Some(event) => {
-                            before.take_in(&event);
+                            before.record_gossip(&event);
                             self.on_gossip(event)
                         }
                         None => { gossip_open = false; Vec::new() }
@@ -170,6 +170,7 @@ impl FailureWatch {
         })
     }
 
+    /// Runs `act` on the brokers' watcher. Does nothing unless this node is the controller.
     fn with(&self, act: impl FnOnce(&mut FailureWatcher, Duration) -> Vec<WatchAction>) -> Vec<WatchAction> {
         let now = self.began.elapsed();
         self.watching.lock().brokers.as_mut().map_or_else(Vec::new, |watcher| act(watcher, now))
@@ -235,6 +236,7 @@ impl FailureWatch {
         }
     }
 
+    /// Starts, pauses, resumes or drops the brokers' watcher as this node's role changes.
     fn follow_leadership(
         &self,
         leadership: &Leadership,
@@ -360,7 +362,7 @@ struct PriorEvidence {
 }
 
 impl PriorEvidence {
-    fn take_in(&mut self, event: &GossipEvent) {
+    fn record_gossip(&mut self, event: &GossipEvent) {
         if event.liveness.is_accusation() {
             self.suspects.insert(event.node_id, (event.incarnation, event.liveness));
         } else {

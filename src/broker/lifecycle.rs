@@ -182,6 +182,7 @@ struct StallDetector(Option<(MetadataOffset, Instant)>);
 impl StallDetector {
     /// Returns `true` once per [`STALL_TIMEOUT`] while the local offset is behind and unchanged.
     fn is_stalled(&mut self, now: Instant, local_offset: MetadataOffset, controller_offset: MetadataOffset) -> bool {
+        // The timer restarts whenever the local offset moves, and after each report.
         let since = self.0.and_then(|(at, since)| (at == local_offset).then_some(since));
         let is_stalled =
             controller_offset > local_offset && since.is_some_and(|since| now.duration_since(since) >= STALL_TIMEOUT);
@@ -271,8 +272,8 @@ impl Lifecycle {
 
     async fn wait_for_cluster(&self, stop: &CancellationToken) -> Option<ClusterId> {
         loop {
-            // The image's formation record, not only the quorum's: registering needs a controller
-            // that has one.
+            // Prefer the id in the image, which shows that the controller has formed the cluster.
+            // The quorum's id may be known earlier.
             if let Some(id) = self.metadata.image().cluster.cluster_id().or_else(|| self.metadata.cluster_id()) {
                 self.identity.set_cluster_id(id);
                 return Some(id);
@@ -334,8 +335,8 @@ impl Lifecycle {
                 Err(error) => {
                     if let ChannelError::Refused(ControllerError::DuplicateBrokerRegistration(id)) = error {
                         let controller = self.metadata.controller();
-                        let row = duplicate.filter(|(said_by, _)| *said_by == controller);
-                        let (_, since) = *duplicate.insert(row.unwrap_or((controller, Instant::now())));
+                        let streak = duplicate.filter(|(said_by, _)| *said_by == controller);
+                        let (_, since) = *duplicate.insert(streak.unwrap_or((controller, Instant::now())));
                         if since.elapsed() > DUPLICATE_MIN.max(self.config.session * 2) {
                             return Err(RegistrationRefused::NodeIdUsedTwice(id));
                         }

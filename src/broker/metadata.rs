@@ -124,6 +124,7 @@ impl ControllerCandidates {
         self.has_moved.store(has_moved, Ordering::Relaxed);
     }
 
+    /// The candidate for this turn: the other voters in rotation.
     fn at(&self, turn: usize, image: &MetadataImage) -> Option<NodeId> {
         let voters: BTreeSet<NodeId> = image.cluster.voters().iter().map(|voter| voter.id.node_id).collect();
         let nodes = if voters.is_empty() { &self.listed } else { &voters };

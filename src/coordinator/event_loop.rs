@@ -74,7 +74,7 @@ use std::time::Duration;
 
 /// The bytes of uncommitted records that a shard may hold outside the shared pool, so that one
 /// shard with a stalled log does not block the others.
-const OWN_BYTES: usize = 16 << 10;
+const UNPOOLED_BYTES: usize = 16 << 10;
 /// After a read-only period, timers wait as long again, up to this, for refused clients to retry.
 const RETRY_GRACE_MAX: Duration = Duration::from_secs(10);
 
@@ -160,7 +160,7 @@ pub struct EventLoop<S: CoordinatorShard> {
     appending: Option<Batch<S::Change>>,
     in_flight: VecDeque<Batch<S::Change>>,
     uncommitted_bytes: usize,
-    /// The pool memory for the uncommitted bytes beyond `OWN_BYTES`.
+    /// The pool memory for the uncommitted bytes beyond `UNPOOLED_BYTES`.
     held: MemoryReservation,
     deferred: VecDeque<DeferredResponse<S::Response>>,
     outstanding: BTreeSet<RequestId>,
@@ -257,6 +257,8 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.run(now, |shard, out| shard.handle(now, request_id, request, out));
     }
 
+    /// Checks the limits for a request, and reserves the memory for its records. `record_bytes` is
+    /// `None` if it only reads.
     fn admit(&mut self, record_bytes: Option<usize>) -> Result<(), CoordinatorError> {
         if self.outstanding.len().max(self.deferred.len()) >= self.limits.outstanding_max {
             return Err(CoordinatorError::CoordinatorNotAvailable);
@@ -268,7 +270,9 @@ impl<S: CoordinatorShard> EventLoop<S> {
         if self.is_read_only() {
             return Err(CoordinatorError::CoordinatorLoadInProgress);
         }
-        let needed = (self.uncommitted_bytes + request_bytes).saturating_sub(OWN_BYTES);
+        let needed = (self.uncommitted_bytes + request_bytes).saturating_sub(UNPOOLED_BYTES);
+        // A shard that already uses the pool may grow to half of what the other shards leave, so
+        // that one stalled log cannot take all of it.
         let limit = match self.held.bytes() {
             0 => total,
             held => (total.saturating_sub(self.limits.memory.in_use()) + held) / 2,
@@ -365,18 +369,18 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// The number and size of the records in the next batch: whole events, and at least one.
     fn next_batch(&self) -> (usize, usize) {
-        let mut batch = (0, 0);
+        let (mut batch_count, mut batch_size) = (0, 0);
         let mut size = 0;
         for (unwritten, count) in self.unwritten.iter().zip(1..) {
             size += unwritten.record.batch_bytes();
-            if batch.0 > 0 && size > self.limits.batch_bytes_max.min(RECORD_BYTES_MAX) {
+            if batch_count > 0 && size > self.limits.batch_bytes_max.min(RECORD_BYTES_MAX) {
                 break;
             }
             if unwritten.may_split || mutation!(SplitEvent) {
-                batch = (count, size);
+                (batch_count, batch_size) = (count, size);
             }
         }
-        batch
+        (batch_count, batch_size)
     }
 
     /// The size of an event that no batch can hold. Nothing more is appended: the loop must end.
@@ -402,6 +406,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.advance(now);
     }
 
+    /// Commits the batches below the high watermark, and sends the responses that waited for them.
     fn advance(&mut self, now: Now) {
         while self.in_flight.front().is_some_and(|batch| batch.last_offset < self.high_watermark) {
             let batch = self.in_flight.pop_front().expect("the front was just seen");
@@ -438,6 +443,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         self.committed_sequence >= self.loaded_sequence
     }
 
+    /// Runs one event on the shard, and queues the records, effects and responses that it produces.
     fn run<T>(&mut self, now: Now, event: impl FnOnce(&mut S, &mut Output<S::Change, S::Response>) -> T) -> T {
         let mut out = Output {
             settled: self.is_settled(),
@@ -485,7 +491,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
     /// Resizes the reserved memory to the uncommitted records. Writes that the shard starts itself
     /// cannot be refused, so if the pool cannot cover them, later requests are refused instead.
     fn resize_reservation(&mut self) {
-        let needed = self.uncommitted_bytes.saturating_sub(OWN_BYTES);
+        let needed = self.uncommitted_bytes.saturating_sub(UNPOOLED_BYTES);
         self.held.try_grow_to(needed);
         self.held.keep(needed);
     }

@@ -83,6 +83,7 @@ enum Position {
 }
 
 impl Position {
+    /// The form that `PackedMap` stores. The last field is 1 if the offset is not known yet.
     fn to_row(self) -> [i64; 3] {
         match self {
             Self::At { offset, bytes } => [offset, bytes.into(), 0],

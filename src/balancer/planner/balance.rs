@@ -44,6 +44,7 @@ pub(super) fn run(model: &mut Model<'_>, obstacles: &mut Vec<Obstacle>) -> Imbal
     balance.imbalances
 }
 
+/// The broker whose state pauses load balancing, if there is one.
 fn pause(model: &Model<'_>) -> Option<Obstacle> {
     let conditions = model.input.conditions;
     let pauses = model.brokers.iter().flat_map(|broker| {
@@ -61,6 +62,7 @@ fn pause(model: &Model<'_>) -> Option<Obstacle> {
 struct Balance<'m, 'a> {
     model: &'m mut Model<'a>,
     shares: Shares,
+    /// Whether the cluster has so little traffic that only new brokers are filled.
     is_idle: bool,
     /// For each broker, whether it had less than half its share of replicas before the plan.
     is_new: Vec<bool>,
@@ -132,6 +134,7 @@ impl<'m, 'a> Balance<'m, 'a> {
         Imbalance { broker: self.model.brokers[broker].id, metric, side }
     }
 
+    /// Whether the broker is far enough from its fair share for balancing to start.
     fn is_beyond_start(&self, broker: usize, metric: Metric) -> bool {
         let excess = self.excess(broker, metric);
         excess.abs() > self.shares.of(broker, metric).start && (!self.is_idle || (self.is_new[broker] && excess < 0.0))
@@ -156,6 +159,7 @@ impl<'m, 'a> Balance<'m, 'a> {
             return;
         }
         let movable = self.movable(metric);
+        // The values of `Pass::copies` to try. Moving only leadership is cheaper, so it is first.
         let kinds: &[bool] = match metric {
             Metric::LeaderTraffic => &[false, true],
             Metric::Leaders => &[false],
@@ -289,6 +293,7 @@ impl<'m, 'a> Balance<'m, 'a> {
             && self.cost_change(from, metric, -weight) + self.cost_change(to, metric, weight) < 0.0
     }
 
+    /// Whether adding (`sign` 1) or removing (-1) `shift` worsens no metric that outranks `metric`.
     fn keeps_earlier_metrics(&self, metric: Metric, broker: usize, shift: Usage, sign: f64) -> bool {
         let mut earlier = Metric::ALL.into_iter().take_while(|earlier| *earlier < metric);
         earlier.all(|earlier| self.cost_change(broker, earlier, sign * shift[earlier] as f64) <= 0.0)

@@ -109,6 +109,7 @@ impl Partition<'_> {
 
     /// What leading adds to the usage of a replica.
     pub(super) fn leadership(&self) -> Usage {
+        // In the order of `Metric`: leader traffic, bytes in, stored bytes, replicas, leaders.
         Usage([self.traffic, 0, 0, 0, 1])
     }
 

@@ -43,7 +43,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
         let (result, awaits_commit, prefixes) = self.run(now, |shard, out| {
             (operation(shard, now, out), out.awaits_commit, std::mem::take(&mut out.read_prefixes))
         });
-        // Evidence: this log has every committed record. So a key without an uncommitted one has
+        // Evidence: this log has every committed record, so a key without an uncommitted record has
         // the value that was acknowledged last.
         let awaits_commit = awaits_commit || prefixes.iter().any(|prefix| self.has_uncommitted(prefix));
         let is_immediate = match access {

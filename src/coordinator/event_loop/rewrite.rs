@@ -27,7 +27,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
 
     /// Emits copies of the live records in `batches`, which must be the first batches of the log.
     pub(crate) fn rewrite(&mut self, batches: Vec<LogBatch>) -> RewriteOutcome {
-        let mut upto = None;
+        let mut new_log_start = None;
         for batch in batches {
             // The log can hold a batch whose append is not reported yet. Its records have no
             // offsets in `live`, so they would be mistaken for dead ones.
@@ -35,7 +35,7 @@ impl<S: CoordinatorShard> EventLoop<S> {
                 break;
             }
             self.live.retire(&batch);
-            upto = Some(batch.last_offset + 1);
+            new_log_start = Some(batch.last_offset + 1);
             for (offset, record) in batch.records {
                 if self.live.is_live(&record.key, offset) {
                     self.emit(UnwrittenRecord { record, change: None, may_split: true });
@@ -43,20 +43,20 @@ impl<S: CoordinatorShard> EventLoop<S> {
             }
         }
         self.resize_reservation();
-        let Some(upto) = upto else { return RewriteOutcome::Stuck };
-        self.rewriting = Some((upto, self.next_sequence));
+        let Some(new_log_start) = new_log_start else { return RewriteOutcome::Stuck };
+        self.rewriting = Some((new_log_start, self.next_sequence));
         RewriteOutcome::Emitted
     }
 
     /// The new log start offset, once all records that replace those below it are committed. Each
     /// offset is returned only once.
     pub fn log_start_due(&mut self) -> Option<i64> {
-        let (upto, sequence) = self.rewriting?;
-        // Evidence: the copies of all live records below `upto` are committed.
+        let (new_log_start, sequence) = self.rewriting?;
+        // Evidence: the copies of all live records below `new_log_start` are committed.
         if self.committed_sequence < sequence {
             return None;
         }
         self.rewriting = None;
-        Some(upto)
+        Some(new_log_start)
     }
 }

@@ -23,6 +23,7 @@ impl GroupShard {
                 members: Vec::new(),
             };
         };
+        // As in Kafka, only a stable group shows its protocol and its members' subscriptions.
         let protocol = group.protocol.clone().filter(|_| group.state == GroupState::Stable);
         let members = group.members().map(|member| DescribedMember {
             member_id: member.member_id.clone(),
@@ -47,6 +48,7 @@ impl GroupShard {
         let passes = |requested: &[String], name: &str| {
             requested.is_empty() || requested.iter().any(|value| value.trim().eq_ignore_ascii_case(name))
         };
+        // Each kind is sorted on its own, so take a page of both. The caller keeps the lowest ids.
         let (first, limit) = filter.page();
         let classic = self.groups.iter_from(first).map(|group| ListedGroup {
             group_id: group.group_id.clone(),

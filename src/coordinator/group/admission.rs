@@ -73,6 +73,7 @@ impl GroupShard {
         }
     }
 
+    /// Whether the group has neither members nor offsets, so that deleting it loses nothing.
     fn is_disposable(&self, id: &GroupId) -> bool {
         !self.offsets.has_entries(id) && self.is_unused(id)
     }
@@ -93,6 +94,7 @@ impl GroupShard {
         self.report_usage();
     }
 
+    /// Whether there is memory for a new group that has offsets but no members.
     pub(super) fn admit_simple_group(&self, group_id: &GroupId) -> bool {
         admit(self.account.budget(), group_id, Growth::New, GroupTable::empty_group_bytes(group_id))
     }
@@ -122,6 +124,7 @@ impl GroupShard {
 
     pub(super) fn admit_sync(&self, sync: &SyncGroupRequest) -> bool {
         let Some(group) = self.groups.get(&sync.group_id) else { return true };
+        // Only the leader's SyncGroup at the end of a rebalance carries assignments.
         if group.state != GroupState::CompletingRebalance || !group.is_leader(&sync.member_id) {
             return true;
         }

@@ -1,4 +1,8 @@
 //! Routes JoinGroup, SyncGroup, Heartbeat and LeaveGroup by the type of their group.
+//!
+//! A *modern* group is a consumer, share or streams group. During a *hold*, members get empty
+//! assignments so that the group can pause or its offsets can move; the `track_*` calls tell
+//! `control` how far each member is.
 
 use super::classic::ClassicGroup;
 use super::shard::GroupShard;
@@ -30,8 +34,10 @@ impl GroupShard {
         if !session.is_ok_and(|session| allowed.contains(&session)) {
             return Err(CoordinatorError::InvalidSessionTimeout);
         }
-        self.note_join(now, &join)?;
+        self.track_join(now, &join)?;
         let group_id = self.groups.shared_id(&join.group_id);
+        // A consumer group with members admits classic ones. A share group, or a streams group with
+        // members, refuses them.
         if self.groups.modern(&group_id).is_some_and(|group| !group.is_empty() || !group.group_type().commits_offsets())
         {
             let response = self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_join(cx, join));
@@ -65,7 +71,7 @@ impl GroupShard {
         let group_id = sync.group_id.clone();
         match self.with_consumer_group(now, &group_id, out, |group, cx| group.classic_sync(cx, &sync)) {
             Some(Ok(response)) => {
-                self.note_sync(&group_id, &sync.member_id);
+                self.track_sync(&group_id, &sync.member_id);
                 out.respond_stable(request, GroupResponse::Sync(response));
             }
             Some(Err(error)) => out.refuse(request, error),
@@ -75,7 +81,7 @@ impl GroupShard {
                 let image = self.image.clone();
                 let ends_hold = self.withhold_assignment(&mut sync);
                 let found = self.with_group(now, &group_id, out, |group, cx| {
-                    group.note_rejoin(&image, &sync.member_id);
+                    group.update_rejoin_budget(&image, &sync.member_id);
                     group.sync(cx, request, sync);
                 });
                 if found.is_none() {
@@ -91,9 +97,10 @@ impl GroupShard {
     pub(super) fn heartbeat(&mut self, now: Now, request: RequestId, heartbeat: &HeartbeatRequest, out: &mut Out) {
         let image = self.image.clone();
         let is_held = self.controls.is_held(&heartbeat.group_id);
-        self.note_heartbeat(&heartbeat.group_id, &heartbeat.member_id);
+        self.track_heartbeat(&heartbeat.group_id, &heartbeat.member_id);
         let classic = self.with_group(now, &heartbeat.group_id, out, |group, cx| {
             group.heartbeat(cx, heartbeat)?;
+            // During a hold, the assignment omits every topic on purpose.
             if is_held { Ok(()) } else { group.check_assigned_topics(cx, &heartbeat.member_id, &image.topics) }
         });
         match classic.or_else(|| self.classic_heartbeat_to_consumer_group(now, heartbeat, out)) {
@@ -111,7 +118,7 @@ impl GroupShard {
             self.with_group(now, &group_id, out, |group, cx| group.leave(cx, members))
         };
         for member in left.iter().flatten().filter(|member| member.error.is_none()) {
-            self.note_leave(&group_id, &member.identity.member_id);
+            self.track_leave(&group_id, &member.identity.member_id);
         }
         match left {
             Some(left) => out.respond_stable(request, GroupResponse::Leave(left)),

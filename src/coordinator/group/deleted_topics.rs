@@ -28,6 +28,7 @@ pub(super) fn has_metadata(image: &MetadataImage) -> bool {
     image.offset.0 >= 0
 }
 
+/// Whether two ids can name the same topic. An unknown id matches any other.
 fn may_be_same(a: TopicId, b: TopicId) -> bool {
     a == b || a == TopicId::NONE || b == TopicId::NONE
 }

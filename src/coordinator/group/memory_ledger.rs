@@ -29,6 +29,7 @@ impl MemoryLedger {
         }
         self.bytes = self.bytes + new - old;
         match self.changes.last_mut().filter(|last| last.group_id == *group_id) {
+            // Merge with the previous change. Bytes that it added and this one frees cancel out.
             Some(last) => {
                 last.released += old.saturating_sub(last.added);
                 last.added = last.added.saturating_sub(old) + new;

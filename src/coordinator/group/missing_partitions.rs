@@ -91,7 +91,7 @@ impl GroupShard {
 impl ClassicGroup {
     /// Updates a member's rejoin budget at SyncGroup. A topic that is created and deleted again
     /// leaves the same hash, so the budget must see it while it exists.
-    pub(super) fn note_rejoin(&mut self, image: &MetadataImage, member_id: &str) {
+    pub(super) fn update_rejoin_budget(&mut self, image: &MetadataImage, member_id: &str) {
         if self.member(member_id).is_some_and(|member| member.rejoin_budget.used > 0) {
             let topics_hash = metadata_hash(image, self.subscribed_topics.iter().flatten());
             self.update_member(member_id, |member| {

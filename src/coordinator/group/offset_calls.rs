@@ -41,7 +41,7 @@ impl<L: CoordinatorLog> GroupCoordinator<L> {
                 return Err(error);
             }
             if let Some(consumer) = &member.consumer {
-                shard.note_fetch(now, &fetch.group_id, consumer, fetch.topics.as_deref().unwrap_or_default());
+                shard.track_fetch(now, &fetch.group_id, consumer, fetch.topics.as_deref().unwrap_or_default());
             }
             let offsets = shard.read_for_client(now, fetch, out)?;
             if writes {

@@ -23,6 +23,7 @@ impl GroupShard {
             return group.validate_commit(committer);
         }
         let group = self.groups.get(&commit.group_id).ok_or(ErrorCode::GroupIdNotFound)?;
+        // Tools and consumers that assign their own partitions commit without a generation.
         if commit.generation < 0 && group.state == GroupState::Empty {
             return Ok(());
         }

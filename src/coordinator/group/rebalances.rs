@@ -96,7 +96,7 @@ impl RebalanceLog {
     }
 
     /// Records a member's change, before the rebalance that it causes.
-    pub fn note(&mut self, group_id: &str, event: GroupEvent) {
+    pub fn record_event(&mut self, group_id: &str, event: GroupEvent) {
         let key = hash(group_id);
         let since_ms = self.complete_since_ms;
         let history = self.groups.entry(key).or_insert_with(|| Rebalances { since_ms, ..Rebalances::default() });
@@ -120,8 +120,9 @@ impl RebalanceLog {
         metrics::counter!("rookery_coordinator_rebalances_total", "type" => group_type).increment(1);
         let key = hash(group_id);
         let last = self.groups.get(&key).and_then(|history| history.events.last());
+        // A member's change is recorded just before its rebalance, with the same time.
         if last.is_none_or(|last| last.unix_ms != now.unix_ms) {
-            self.note(group_id, GroupEvent::new(now, Cause::Coordinator, "", "", ""));
+            self.record_event(group_id, GroupEvent::new(now, Cause::Coordinator, "", "", ""));
         }
         self.groups.entry(key).and_modify(|history| history.count += 1);
     }
@@ -209,7 +210,7 @@ mod tests {
         let mut log = RebalanceLog::default();
         let long = "é".repeat(1000);
         for time in 1..=5000 {
-            log.note("busy", GroupEvent::new(at(time), Cause::Joined, "m", &long, "h"));
+            log.record_event("busy", GroupEvent::new(at(time), Cause::Joined, "m", &long, "h"));
             log.count(at(time), "busy", "classic");
             log.count(at(time), &time.to_string(), "classic");
         }

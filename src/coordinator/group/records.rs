@@ -172,6 +172,8 @@ fn encode_group(value: &GroupMetadata) -> Bytes {
 
 /// The encoded size of a group's value, to refuse one that no batch can hold.
 pub(super) fn encoded_group_bytes(value: &GroupMetadata) -> usize {
+    // A string has a 2-byte length. A member adds two timeouts and two lengths (16 bytes), and the
+    // group its version, generation, timestamp and member count (18 bytes).
     let text = |text: Option<&str>| 2 + text.map_or(0, str::len);
     let member = |m: &StoredMember| {
         text(Some(&m.member_id))

@@ -72,20 +72,20 @@ impl GroupShard {
                 return self.schedule_retention(now);
             };
             let mut expired = Vec::new();
-            let mut switched = Vec::new();
+            let mut no_longer_mirrored = Vec::new();
             let stable = true;
             for (topic, partition, value) in self.offsets.of_group(&id, stable) {
                 visited += 1;
                 let is_pending = || self.offsets.is_pending(&id, topic, partition);
                 if Origin::of(value) != Origin::Local {
                     if has_metadata(&self.image) && !is_mirrored(&self.image, value.topic_id) && !is_pending() {
-                        switched.push((topic.clone(), partition, value.clone()));
+                        no_longer_mirrored.push((topic.clone(), partition, value.clone()));
                     }
                 } else if may_expire && self.is_expired(now, retention, &id, topic, value) && !is_pending() {
                     expired.push((topic.clone(), partition));
                 }
             }
-            for (topic, partition, value) in switched {
+            for (topic, partition, value) in no_longer_mirrored {
                 let value = OffsetAndMetadata { commit_unix_ms: now.unix_ms, ..value };
                 self.write_offset(&id, &topic, partition, Some(value), out);
                 out.allow_split();
@@ -129,6 +129,7 @@ impl GroupShard {
             _ => return false,
         };
         let kept_ms = if is_empty { retention } else { retention.min(RESTART_GRACE_MS) };
+        // A commit with its own retention gets no extra time once the topic is unused.
         since.is_some_and(|since| value.expire_unix_ms.is_some() || now.unix_ms.saturating_sub(since) >= kept_ms)
     }
 

@@ -123,7 +123,8 @@ impl GroupShard {
         }
     }
 
-    /// The first `count` classic groups, and the first `count` others.
+    /// The first `count` classic groups, and the first `count` others. `only` selects a topic. With
+    /// `stable`, the offsets include those that the log has not committed yet.
     fn summaries(&self, only: Option<&str>, stable: bool, count: usize) -> Vec<GroupSummary> {
         let topics = |id: &GroupId, commits_offsets: bool, is_subscribed: bool| {
             let mut topics =

@@ -1,4 +1,5 @@
-//! Batching, calls, effects and metadata, with a shard that only records its events.
+//! The coordinator runtime's batching, calls, effects and metadata, with a shard that only records
+//! its events.
 
 use super::*;
 use crate::batch::LogBatch;

@@ -219,6 +219,7 @@ impl TransactionShard {
         let Some(after_hole) = self.after_hole.take() else { return };
         let mut fenced = Vec::new();
         let mut check = |id: &str, metadata: &TransactionMetadata| {
+            // An idle id with an exhausted epoch is fenced already.
             if !after_hole.contains(id) && (metadata.state.is_running() || metadata.producer.epoch <= EPOCH_MAX) {
                 fenced.push(TransactionChange { id: id.into(), value: Some(metadata.fenced()) });
             }

@@ -151,6 +151,8 @@ impl TransactionCoordinator {
         connection: u64,
         retries: bool,
     ) -> Result<Producer, Refusal> {
+        // If an unclean election has lost an earlier abort marker, this commit would also commit
+        // that transaction's records (`lost_markers.rs`). The abort makes the request below fail.
         if commit
             && version == TransactionVersion::V1
             && let Some(partition) = self.partition_that_may_lack_marker(id, producer).await?

@@ -52,7 +52,8 @@ pub(super) fn step(
     }
 }
 
-/// Whether another cluster may also have issued this producer id.
+/// Whether this producer id is from before release 0.4.0, so that another cluster may also have
+/// issued it. A new producer replaces such an id (invariant 8 in `mod.rs`).
 fn may_collide(producer_id: i64) -> bool {
     (0..PRODUCER_ID_MIN).contains(&producer_id)
 }
@@ -121,6 +122,7 @@ impl TransactionMetadata {
 
     /// Whether `producer` is the owner, and has not learned of the last epoch bump.
     fn is_previous(&self, producer: Producer) -> bool {
+        // If the id has changed, the previous one had used up its epochs.
         let epoch = if producer.id == self.producer.id { self.producer.epoch - 1 } else { EPOCH_MAX };
         self.previous_producer_id == Some(producer.id) && producer.epoch == epoch
     }
@@ -144,6 +146,7 @@ impl TransactionMetadata {
         expected: Option<Producer>,
         fresh: Result<Producer, Refusal>,
     ) -> Result<Step, Refusal> {
+        // A retry of a request that has already bumped the epoch must not bump it again.
         let is_bumped = expected.is_some_and(|producer| self.is_previous(producer));
         // Checked before the abort, so that a zombie cannot end its successor's transaction.
         if !is_bumped && expected.is_some_and(|producer| self.check_current(producer).is_err()) {

@@ -47,6 +47,7 @@ impl DepartedClients {
         let fits = |identity: &Identity, rows_max| {
             self.rows < rows_max || rows_of(identity).iter().any(|(known, _)| known == identity)
         };
+        // A full family gets a limit of 0, so only a client that already has a row fits.
         if fits(identity, if rows_of(identity).len() < FAMILY_ROWS_MAX { ROWS_MAX } else { 0 }) {
             return identity.clone();
         }

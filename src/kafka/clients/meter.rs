@@ -109,7 +109,8 @@ impl Meter {
                 state.identity.family = Holder::of_id(&id).to_string().into();
                 state.identity.client_id = id.into();
             }
-            state.unreported[0] += bytes as u64;
+            let [received, _] = &mut state.unreported;
+            *received += bytes as u64;
             state.usage.last_active = now;
             state.usage.count(now, Count::BytesIn, bytes as u64);
             state.usage.count(now, Count::Requests, 1);
@@ -127,7 +128,8 @@ impl Meter {
         // The command line provokes these to find a broker's id and to see whether a group exists.
         const CLI_PROBES: [ErrorCode; 2] = [ErrorCode::InvalidRequest, ErrorCode::GroupIdNotFound];
         self.update(|state, now| {
-            state.unreported[1] += bytes as u64;
+            let [_, sent] = &mut state.unreported;
+            *sent += bytes as u64;
             state.usage.count(now, Count::BytesOut, bytes as u64);
             let is_expected = |code: &i16| {
                 NOT_COUNTED.map(ErrorCode::code).contains(code)
@@ -190,8 +192,9 @@ impl Meter {
             usage.count(now, Count::Records, records);
             if let Some(used) = usage.topic(topic, now, TOPICS_MAX) {
                 used.writes = true;
-                used.count(now, [batch.size() as u64, 0]);
-                used.count_written(now, [0, 1, records]);
+                let (bytes_read, requests, batches) = (0, 0, 1);
+                used.count(now, [batch.size() as u64, bytes_read]);
+                used.count_written(now, [requests, batches, records]);
             }
         });
     }
@@ -200,7 +203,8 @@ impl Meter {
     pub(crate) fn count_produce_request(&self, topic: TopicId) {
         self.update(|state, now| {
             if let Some(used) = state.usage.topics.get_mut(&topic) {
-                used.count_written(now, [1, 0, 0]);
+                let (requests, batches, records) = (1, 0, 0);
+                used.count_written(now, [requests, batches, records]);
             }
         });
     }

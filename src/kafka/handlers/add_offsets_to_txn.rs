@@ -10,13 +10,19 @@ use rookery_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 use rookery_raft::ids::TopicPartition;
 
+/// The first version that knows PRODUCER_FENCED (KIP-588).
+const PRODUCER_FENCED_FROM: i16 = 2;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let result = add(handlers, context.connection.id, &request).await;
-    AddOffsetsToTxnResponse { error_code: response_code(&result, context.version >= 2), ..Default::default() }
+    AddOffsetsToTxnResponse {
+        error_code: response_code(&result, context.version >= PRODUCER_FENCED_FROM),
+        ..Default::default()
+    }
 }
 
 async fn add(handlers: &Handlers, connection: u64, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {

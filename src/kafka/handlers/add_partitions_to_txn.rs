@@ -19,7 +19,12 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::mirror::WriteMode;
 use std::collections::BTreeSet;
 
+/// The first version that knows PRODUCER_FENCED (KIP-588).
+const PRODUCER_FENCED_FROM: i16 = 2;
+
+/// The first version with several transactions in one request.
 const BATCHED_FROM: i16 = 4;
+/// The first version that knows TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 5;
 
 pub async fn handle(
@@ -63,7 +68,10 @@ async fn results(
     let topic_result = |topic: &AddPartitionsToTxnTopic| {
         let partitions = topic.partitions.iter().map(|&partition_index| AddPartitionsToTxnPartitionResult {
             partition_index,
-            partition_error_code: response_code(&result(&topic.name, partition_index), context.version >= 2),
+            partition_error_code: response_code(
+                &result(&topic.name, partition_index),
+                context.version >= PRODUCER_FENCED_FROM,
+            ),
         });
         AddPartitionsToTxnTopicResult { name: topic.name.clone(), results_by_partition: partitions.collect() }
     };
@@ -97,6 +105,7 @@ async fn submit(
 }
 
 fn resolve(image: &MetadataImage, version: i16, topic: &str, partition: i32) -> Result<TopicPartition, ErrorCode> {
+    // Producers may add no internal topic. A broker may add `__consumer_offsets` on their behalf.
     if is_internal(topic) && (version < BATCHED_FROM || topic != GROUP_METADATA_TOPIC) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }

@@ -23,7 +23,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The client ids of the `rookery` CLI and of the HTTP API. They delete credentials only to delete
 /// a user, while other tools also do so to replace a password.
-const OWN_TOOLS: [&str; 2] = ["rookery-cli", "rookery-http"];
+const ROOKERY_CLIENT_IDS: [&str; 2] = ["rookery-cli", "rookery-http"];
 const FIXED_USER: &str = "the user also has a fixed PLAIN password, which would stay valid: first remove it from the \
                           JAAS config or KAFKA_CLIENT_USERS, and restart. To lock the user out at once, use \
                           `rookery acl deny`";
@@ -38,11 +38,11 @@ pub async fn handle(
     let mut results = Vec::new();
     let mut users = Vec::new();
     let mut changes = Vec::new();
-    let is_own_tool = context.client_id.as_deref().is_some_and(|id| OWN_TOOLS.contains(&id));
-    for (user, of_user) in by_user(&request, is_own_tool) {
+    let is_rookery_tool = context.client_id.as_deref().is_some_and(|id| ROOKERY_CLIENT_IDS.contains(&id));
+    for (user, of_user) in by_user(&request, is_rookery_tool) {
         let is_fixed = || handlers.security.as_ref().is_some_and(|security| security.sasl.is_fixed_user(&user));
         match of_user {
-            Ok(of_user) if is_own_tool && is_fixed() && ends_password(&handlers.broker.image(), &of_user[0]) => {
+            Ok(of_user) if is_rookery_tool && is_fixed() && ends_password(&handlers.broker.image(), &of_user[0]) => {
                 results.push(result(user, ErrorCode::PolicyViolation.code(), Some(FIXED_USER)));
             }
             Ok(of_user) => {
@@ -53,7 +53,7 @@ pub async fn handle(
         }
     }
     if !changes.is_empty() {
-        let can_create = is_own_tool && handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8);
+        let can_create = is_rookery_tool && handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8);
         let command = ControllerCommand::Security(match new_user(&changes).filter(|_| can_create) {
             Some(user) => SecurityCommand::ImportUsers(vec![user]),
             None => SecurityCommand::AlterScram(changes),

@@ -21,6 +21,7 @@ pub async fn create(handlers: &Handlers, context: &RequestContext, mut names: Ve
     quota.refund_failed(results.iter().map(|result| result.code()));
     for (index, (error, result)) in errors.iter_mut().zip(results).enumerate() {
         *error = result;
+        // This retriable code is what a client gets for a topic that has just been created.
         if result == ErrorCode::LeaderNotAvailable {
             change.set_outcome(index, AuditOutcome::Success, "");
         } else {

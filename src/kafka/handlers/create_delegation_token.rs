@@ -11,6 +11,9 @@ use rookery_raft::controller::security_control::{NewToken, ScramUser, SecurityCo
 use rookery_raft::record::{FeatureLevel, UserGroups};
 use rookery_security::oauth::reads_groups;
 
+/// The first version whose response names the token's requester.
+const REQUESTER_FROM: i16 = 3;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
@@ -29,7 +32,7 @@ pub async fn handle(
         max_timestamp_ms: NO_TIMESTAMP,
         ..Default::default()
     };
-    if context.version >= 3 {
+    if context.version >= REQUESTER_FROM {
         response.token_requester_principal_type = USER.into();
         response.token_requester_principal_name = caller.into();
     }

@@ -31,6 +31,7 @@ pub async fn handle(
     let mut accepted = Vec::with_capacity(request.topics.len());
     let mut quota = MutationQuota::new(context);
     let image = handlers.broker.image();
+    // The mutation quota counts new partitions. A count of -1 selects the broker's default.
     let cost = |new: &NewTopic| match new.partitions {
         _ if request.validate_only || image.topics.by_name(&new.name).is_some() => 0,
         _ if !new.assignments.is_empty() => new.assignments.len(),

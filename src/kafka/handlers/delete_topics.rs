@@ -12,20 +12,26 @@ use rookery_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use rookery_raft::controller::{ControllerRequest, ControllerResponse, TopicRef};
 use rookery_raft::ids::TopicId;
 
+/// The first version that knows TOPIC_DELETION_DISABLED.
+const DELETION_DISABLED_FROM: i16 = 3;
+/// The first version that can name topics by id.
+const TOPIC_IDS_FROM: i16 = 6;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let version = context.version;
-    let mut requested: Vec<DeleteTopicState> = if version >= 6 {
+    let mut requested: Vec<DeleteTopicState> = if version >= TOPIC_IDS_FROM {
         request.topics
     } else {
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
         request.topic_names.into_iter().map(by_name).collect()
     };
     if !handlers.broker.config.topics.may_delete {
-        let code = if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
+        let code =
+            if version < DELETION_DISABLED_FROM { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
         let responses = requested.iter().map(|t| refused(version, t, code, "Topic deletion is disabled.")).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
@@ -99,7 +105,8 @@ async fn delete(
 
 fn refused(version: i16, topic: &DeleteTopicState, error: ErrorCode, message: &str) -> DeletableTopicResult {
     // Versions below 6 always identify topics by name, and the name cannot be null.
-    let name = if version >= 6 { topic.name.clone() } else { Some(topic.name.clone().unwrap_or_default()) };
+    let name =
+        if version >= TOPIC_IDS_FROM { topic.name.clone() } else { Some(topic.name.clone().unwrap_or_default()) };
     DeletableTopicResult {
         name,
         topic_id: topic.topic_id,

@@ -13,6 +13,9 @@ use rookery_raft::controller::security_control::DelegationToken;
 use rookery_security::token::TokenIssuer;
 use std::collections::BTreeSet;
 
+/// The first version whose response names the token's requester.
+const REQUESTER_FROM: i16 = 3;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
@@ -58,7 +61,7 @@ fn describe(token: &DelegationToken, issuer: &TokenIssuer, version: i16) -> Desc
         renewers: token.renewers.iter().map(renewer).collect(),
         ..Default::default()
     };
-    if version >= 3 {
+    if version >= REQUESTER_FROM {
         described.token_requester_principal_type = USER.into();
         described.token_requester_principal_name = name(&token.requester);
     }

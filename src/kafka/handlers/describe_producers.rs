@@ -47,7 +47,7 @@ fn of_partition(handlers: &Handlers, topic: &TopicImage, partition: i32) -> Part
     let replica = handlers.replicas.partition(TopicIdPartition { topic_id: topic.id, partition });
     // As in Kafka, followers respond too, so that an operator who looks for a hanging transaction
     // can compare the replicas.
-    let Some(replica) = replica.filter(|replica| replica.role().0 != Role::Offline) else {
+    let Some(replica) = replica.filter(|replica| !matches!(replica.role(), (Role::Offline, _))) else {
         return refused(partition, ErrorCode::NotLeaderOrFollower);
     };
     let producers = replica.log().producers();

@@ -32,6 +32,7 @@ pub fn of_topic(image: &MetadataImage, topic: &str, replicas: usize, resolved: &
     }
 }
 
+/// The same for a broker config. An internal topic that exists is described with its actual size.
 pub fn of_broker(config: &ServerConfig, image: &MetadataImage, resolved: &SourcedValue<'_>) -> Option<String> {
     let capped = |configured: &str| Some(configured.parse::<usize>().ok()?.min(image.cluster.expected_brokers()));
     let partitions = |topic: &str| Some(image.topics.by_name(topic)?.partitions.len());
@@ -56,6 +57,7 @@ pub fn of_broker(config: &ServerConfig, image: &MetadataImage, resolved: &Source
     Some(number.to_string())
 }
 
+/// The same for a group config, which the broker may clamp or replace if it is invalid.
 pub fn of_group(configs: &ProtocolConfigs, image: &MetadataImage, group: &str, def: &ConfigDef) -> Option<String> {
     match def.name {
         OFFSET_RESET => {

@@ -27,6 +27,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use uuid::Uuid;
 
+/// The first version with incremental fetch sessions. Older ones get id 0 and epoch -1: no session.
+const SESSIONS_FROM: i16 = 7;
+
 /// Older versions do not support KAFKA_STORAGE_ERROR (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 6;
 /// Version 13 and above names topics by id.
@@ -46,7 +49,8 @@ pub async fn handle(handlers: &Handlers, context: &mut RequestContext, request: 
         // must not count as a follower.
         return refused(ErrorCode::InvalidRequest.code());
     }
-    let session_id_and_epoch = if context.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
+    let session_id_and_epoch =
+        if context.version >= SESSIONS_FROM { (request.session_id, request.session_epoch) } else { (0, -1) };
     let by_id = context.version >= TOPIC_IDS_FROM;
     let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
     for entry in &request.topics {

@@ -8,6 +8,9 @@ use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use rookery_security::tunnel::QUOTA_CLIENT_ID;
 
+/// The first version that knows PRODUCER_FENCED (KIP-588).
+const PRODUCER_FENCED_FROM: i16 = 4;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
@@ -19,7 +22,7 @@ pub async fn handle(
     };
     let producer = result.unwrap_or(Producer::NONE);
     InitProducerIdResponse {
-        error_code: response_code(&result, context.version >= 4),
+        error_code: response_code(&result, context.version >= PRODUCER_FENCED_FROM),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         ..Default::default()

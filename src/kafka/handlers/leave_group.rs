@@ -8,12 +8,15 @@ use rookery_coordinator::group::{LeaveGroupRequest as Leave, MemberIdentity};
 use rookery_protocol::messages::leave_group::MemberResponse;
 use rookery_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
+/// The first version with several members in one request.
+const BATCHED_FROM: i16 = 3;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
-    let members = if context.version < 3 {
+    let members = if context.version < BATCHED_FROM {
         vec![MemberIdentity { member_id: shared(&request.member_id), group_instance_id: None }]
     } else {
         let identity = |m: &rookery_protocol::messages::leave_group::MemberIdentity| MemberIdentity {
@@ -25,7 +28,7 @@ pub async fn handle(
     let leave = Leave { group_id: shared(&request.group_id), members };
     let refused = |error: CoordinatorError| LeaveGroupResponse { error_code: code_of(error), ..Default::default() };
     match handlers.groups.leave_group(leave).await {
-        Ok(left) if context.version < 3 => {
+        Ok(left) if context.version < BATCHED_FROM => {
             left.first().and_then(|m| m.error).map_or_else(LeaveGroupResponse::default, refused)
         }
         Ok(left) => LeaveGroupResponse {

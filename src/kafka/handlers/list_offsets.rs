@@ -142,6 +142,8 @@ fn error_code(error: &ReplicaError, version: i16) -> i16 {
 
 /// Whether the version supports this special timestamp (KIP-734, KIP-405, KIP-1005, KIP-1023).
 fn is_supported(spec: OffsetSpec, version: i16, timestamp: i64) -> bool {
+    // -4 is the earliest local offset, -5 the latest tiered one, and -6 the earliest pending
+    // upload.
     match (spec, timestamp) {
         (OffsetSpec::MaxTimestamp, _) => version >= 7,
         (OffsetSpec::Earliest, -4) => version >= 8,

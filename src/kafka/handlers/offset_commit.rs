@@ -15,6 +15,9 @@ use rookery_raft::image::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The first version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 10;
+
 pub async fn handle(
     handlers: &Handlers,
     context: &mut RequestContext,
@@ -87,7 +90,11 @@ async fn send_classic_member_to_rebalance(
 }
 
 fn find<'a>(image: &'a MetadataImage, version: i16, topic: &OffsetCommitRequestTopic) -> Option<&'a Arc<TopicImage>> {
-    if version >= 10 { image.topics.by_id(TopicId(topic.topic_id)) } else { image.topics.by_name(&topic.name) }
+    if version >= TOPIC_IDS_FROM {
+        image.topics.by_id(TopicId(topic.topic_id))
+    } else {
+        image.topics.by_name(&topic.name)
+    }
 }
 
 fn build_response(
@@ -96,7 +103,7 @@ fn build_response(
     request: &OffsetCommitRequest,
     result: Result<PartitionErrors, ErrorCode>,
 ) -> OffsetCommitResponse {
-    let outcomes = CommitOutcomes::new(result, version >= 10);
+    let outcomes = CommitOutcomes::new(result, version >= TOPIC_IDS_FROM);
     let topics = request.topics.iter().map(|topic| {
         let known = find(image, version, topic);
         OffsetCommitResponseTopic {

@@ -32,6 +32,11 @@ use rookery_raft::ids::{TopicId, TopicName};
 use rookery_raft::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The first version with several groups in one request.
+const BATCHED_FROM: i16 = 8;
+/// The first version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 10;
+
 /// What earlier entries of the request have selected from one group.
 #[derive(Default)]
 struct Selection {
@@ -46,11 +51,12 @@ pub async fn handle(
 ) -> OffsetFetchResponse {
     let version = context.version;
     let image = handlers.broker.image();
-    if version >= 8 {
+    if version >= BATCHED_FROM {
         let mut groups = Vec::with_capacity(request.groups.len());
         let mut by_group = BTreeMap::<&SmolStr, Selection>::new();
         for group in &request.groups {
             let selected = by_group.entry(&group.group_id).or_default();
+            // Only the first request for all topics of a group is served.
             if group.topics.is_some() || !std::mem::replace(&mut selected.everything, true) {
                 let consumer = as_consumer(context, &image, &group.group_id);
                 groups
@@ -132,7 +138,7 @@ async fn fetch(
             return response;
         }
     }
-    if version >= 10 {
+    if version >= TOPIC_IDS_FROM {
         let unknown = group.topics.iter().flatten().filter(|t| image.topics.by_id(TopicId(t.topic_id)).is_none());
         response.topics.extend(unknown.map(|t| missing(t, ErrorCode::UnknownTopicId.code())));
     }
@@ -141,7 +147,7 @@ async fn fetch(
 
 /// The topic in the coordinator's form; `None` for an unknown topic id.
 fn known_topic(image: &MetadataImage, version: i16, topic: &OffsetFetchRequestTopics) -> Option<FetchTopic> {
-    let (name, topic_id) = if version >= 10 {
+    let (name, topic_id) = if version >= TOPIC_IDS_FROM {
         let known = image.topics.by_id(TopicId(topic.topic_id))?;
         (known.name.clone(), known.id)
     } else {
@@ -155,7 +161,7 @@ fn found(image: &MetadataImage, version: i16, offsets: FetchedOffsets) -> Vec<Of
     let convert = |topic: FetchedTopic| {
         // A deleted topic has no id, so versions that name topics by id omit its offsets.
         let id = image.topics.id_of(&topic.name).unwrap_or_default();
-        if version >= 10 && id == TopicId::NONE {
+        if version >= TOPIC_IDS_FROM && id == TopicId::NONE {
             return None;
         }
         let partitions = topic.partitions.iter().map(|p| OffsetFetchResponsePartitions {

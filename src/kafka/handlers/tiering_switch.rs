@@ -2,6 +2,8 @@
 //!
 //! Only the brokers know their logs, so the controller cannot check this. The HTTP API and the
 //! commands change configs through these handlers too.
+//!
+//! Switching tiering off deletes the topic's records in the bucket, so only the local ones remain.
 
 use super::Handlers;
 use super::config_changes::Refusal;

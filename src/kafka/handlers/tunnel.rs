@@ -70,7 +70,7 @@ fn admit(
     )
 }
 
-/// `None` for a client that has not authenticated.
+/// Which routes of the HTTP API the client may call. `None` if it has not authenticated.
 fn reach(handlers: &Handlers, session: &Session, address: IpAddr) -> Option<Reach> {
     match session.login {
         LoginKind::Anonymous | LoginKind::Pending => return None,

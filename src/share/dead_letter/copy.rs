@@ -53,6 +53,7 @@ impl Copier {
     /// Builds the dead letters for a prefix of the records, one batch for each.
     pub async fn run(self, source: Arc<Partition>, decompressors: &Decompressors) -> Result<Vec<Blob>, RpcError> {
         let copier = Arc::new(self);
+        // `Err` asks the decompressors to repeat the pass with a higher limit.
         let work = move |limit| match copier.pass(|offset| read_batch(&source, offset), limit) {
             Ok(pass) if pass.needs_memory => Err(pass),
             result => Ok(result),

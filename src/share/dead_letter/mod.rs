@@ -121,12 +121,13 @@ impl Call for AppendDeadLetters {
         // refuse the same record for ever.
         let rules = ProduceRules { batch_bytes_max: MESSAGE_BYTES_MAX as usize, ..Default::default() };
         let batches = self.batches.into_iter().map(|batch| RecordBatch::from_produce(batch.0, &rules));
+        let (_, leader_epoch) = partition.role();
         let request = AppendRequest {
             acks: RequiredAcks::All,
             timestamp_type: topic.timestamp_type,
             origin: AppendOrigin::Client,
             // Within one epoch, the acknowledgement of the last batch covers all of them.
-            leader_epoch: partition.role().1,
+            leader_epoch,
         };
         let mut last = None;
         for batch in batches.collect::<Result<Vec<_>, _>>()? {

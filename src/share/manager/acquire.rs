@@ -44,6 +44,7 @@ impl Space {
     }
 
     fn admit(&mut self, bytes: usize) -> bool {
+        // The first batch may exceed `max_bytes` (KIP-74), up to the reserved memory.
         let limit = if self.used == 0 { self.reserved } else { self.max_bytes };
         self.refused = (self.used + bytes > limit).then_some(bytes);
         self.refused.is_none()
@@ -150,6 +151,9 @@ impl<'a> Acquisition<'a> {
         self.slot.with(|active| active.records.next_read(&self.fetch).filter(|from| *from < active.offsets.upper_bound))
     }
 
+    /// Locks the available records of one batch and adds it to the response, trimmed to them if the
+    /// whole batch does not fit or is mostly unused. A hidden batch (a marker or an aborted one)
+    /// only advances the share-partition.
     async fn take_batch(
         &mut self,
         from: i64,

@@ -64,7 +64,8 @@ impl Checks {
                     Err(error) => slot.close(error.clone()),
                 }
             }
-            // Last, so that a request over many partitions surveys them only once more.
+            // Wake the requests only after all slots are updated, so that one that spans many
+            // partitions scans them only once more.
             for slot in slots.values().filter_map(Weak::upgrade) {
                 slot.state.lock().waiters.wake_confirmed(began);
             }

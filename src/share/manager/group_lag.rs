@@ -167,6 +167,8 @@ impl ShareManager {
                 let watch = monitor.watch.lock();
                 topic.sampled(&samples).iter().any(|(start, sample)| watch.has_new_gap(group, start.partition, sample))
             };
+            // An application may delete records right after its commit, so read the commits again
+            // before a gap counts as a loss.
             let mut latest = None;
             if of_group.iter().any(has_new_gap) {
                 latest = timeout(SHARD_TIMEOUT, groups.activity(group)).await.ok().and_then(Result::ok);
@@ -331,7 +333,8 @@ impl Plan {
             if let Some(assigned_ms) = partitions.iter().find_map(|unread| unread.assigned_ms) {
                 self.remember(group, &name, assigned_ms);
             }
-            // A topic rule can end a hold before its cap.
+            // Retention waits for this group up to a cap in bytes (a *hold*). Ignore the hold if a
+            // topic rule can delete the records earlier.
             let hold = HoldConfig::of(image, &name).filter(|hold| hold.rule_ms < 0 && hold.rule_bytes < 0);
             let hold_bytes = hold.filter(|hold| hold.groups.contains(&&**group)).map(|hold| hold.cap_bytes);
             let is_mirrored = queue_topics::is_mirrored(image, topic.id);
@@ -356,7 +359,7 @@ impl Plan {
             let age_ms = backlog.partitions.iter().filter_map(lag_ms).max().unwrap_or(0);
             let tracks: Vec<&Track> =
                 backlog.commits().filter_map(|start| watch.get(&backlog.group, start.partition)).collect();
-            // A sample may be older than the last commit, so only a track shows a loss.
+            // A sample may be older than the last commit, so only `group_watch` can tell a loss.
             let least = if tracks.iter().any(|track| track.is_before_loss()) { 1.0 } else { 0.0 };
             let sampled = backlog.sampled(samples);
             let retention_used =

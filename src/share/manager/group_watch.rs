@@ -100,6 +100,8 @@ impl Watch {
     /// Counts the losses that `sample` shows. `committed` is the latest known offset.
     pub fn note_sample(&mut self, group: &Arc<str>, committed: BacklogStart, sample: &LogSample, now_ms: i64) {
         let Some(track) = self.tracks.get_mut(&(group.clone(), committed.partition)) else { return };
+        // The first branch finds a commit below the log start, and the second a jump over deleted
+        // offsets. Both skip what an earlier sample has counted.
         let first_lost = if committed.offset < sample.log_start {
             let unread = if committed.offset < track.sampled_offset {
                 committed.offset

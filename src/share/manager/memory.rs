@@ -46,6 +46,7 @@ impl Slot {
         let account = &mut self.state.lock().account;
         let mut usage = account.usage();
         usage.bytes += bytes;
+        // Stored state may overdraw the budget, up to `LOADED_LIMITS_MAX` times its limit.
         let may_exceed = budget.usage().bytes / LOADED_LIMITS_MAX < budget.limit();
         if may_exceed && bytes > budget.headroom_for(&self.holder, growth) {
             account.set_loaded(usage);

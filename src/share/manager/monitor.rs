@@ -198,6 +198,7 @@ impl ShareManager {
                 let held = queue_topics::held_by(&self.context.parts.replicas.image(), &group);
                 let partitions = starts(&offsets).map(|(start, offset)| {
                     let mut sample = samples.get(&start).copied().flatten()?;
+                    // Retention waits for this queue, so age does not threaten its records.
                     if held.contains(&start.partition.topic_id) {
                         sample.retention_ms = -1;
                     }

@@ -110,7 +110,7 @@ impl<'a> LongPoll<'a> {
         let target = |&id| Target { id, slot: table.open(group, id, purpose), first_log_end: None, reloads: 0 };
         let mut targets: Vec<Target> = partitions.iter().map(target).collect();
         targets.rotate_left(arrived.scattered() % partitions.len().max(1));
-        // A survey ends when it has enough records, and then spends nothing on empty partitions.
+        // Empty partitions go last, because `combined_offer` stops once it has enough records.
         let (empty, mut targets): (Vec<_>, Vec<_>) = targets.into_iter().partition(Target::touch_is_empty);
         targets.extend(empty);
         let waiter = Waiter { arrived, wake: Arc::default() };
@@ -283,6 +283,8 @@ impl Target {
         let backlog = active.backlog();
         let first_log_end = *self.first_log_end.get_or_insert(active.offsets.log_end);
         let member = requester.member();
+        // A record that was appended after this request began and is committed proves that this
+        // broker still leads, which saves the barrier's write.
         let has_new_commit = active.offsets.high_watermark > first_log_end;
         let acquires = matches!(requester, Requester::Fetch(_)) && backlog > 0;
         let needs_write = acquires && !has_new_commit && !active.barrier.rules_out_new_leader(waiter.arrived);
@@ -309,6 +311,7 @@ impl Target {
     }
 }
 
+/// Limits the wait of a member that holds locks, so that it can acknowledge them soon.
 fn holder_wait(active: &Active, member: &str) -> Option<Duration> {
     let counts = active.records.counts();
     let blocks = counts.blocked > 0 || counts.acquired >= active.records.policy().max_locks;

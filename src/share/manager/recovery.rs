@@ -2,6 +2,8 @@
 //!
 //! A new leader does not know which groups consume its partition. So after a metadata change, each
 //! coordinator has the leaders load its share-partitions that hold Archiving records.
+//!
+//! A record is *Archiving* while it waits for its dead letter to be written.
 
 use super::admin::RecordQuery;
 use crate::rpc::ShareRouter;

@@ -222,7 +222,8 @@ impl Slot {
         let now = self.context.now();
         let result = change(active, now);
         let used = usage(&self.key, active.records.memory_bytes() + active.barrier.memory_bytes());
-        // Restored keys belong to the load, and must leave the reserves to other queues.
+        // Key hashes that are read again after a load count as loaded state, so that they do not
+        // use up the reserves of other queues.
         if active.records.take_key_overdraft() {
             account.set_loaded(used);
         } else {

@@ -144,6 +144,7 @@ impl SharePartition {
         selected.filter_map(|(offset, record)| self.summarize(offset, record, now)).take(limit).collect()
     }
 
+    /// `None` for a record that is about to be finished.
     fn summarize(&self, offset: i64, record: Record, now: Now) -> Option<RecordSummary> {
         let state = shown(&record)?;
         let lock = self.locks.get(offset);

@@ -93,6 +93,7 @@ pub(crate) struct SharePartition {
     /// One lock duration after a record was last finished, on the monotonic clock.
     working_until_ms: Option<i64>,
     memory_limit: usize,
+    /// Whether reading the keys again after a load has exceeded `memory_limit`.
     has_key_overdraft: bool,
     last_acquisition: u64,
     jitter: StdRng,
@@ -197,6 +198,7 @@ impl SharePartition {
             self.unkeyed_from = self.policy.key_ordering.then_some(0);
         }
         self.end_due_ms = None;
+        // Only these configs affect the records that already wait, so other changes need no scan.
         let for_waiting_records = |policy: &SharePolicy| {
             (
                 policy.key_ordering,

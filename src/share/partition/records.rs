@@ -247,6 +247,7 @@ impl Records {
         let previous = self.index.edit(bound, block, |block| block.remove(offset));
         match block.len() {
             0 => drop(self.take_block(bound)),
+            // Looks for a neighbour only each time the block has halved, not at every removal.
             rows if rows.is_power_of_two() => self.merge(bound, rows),
             _ => {}
         }

@@ -42,6 +42,7 @@ impl SharePartition {
         if is_in_log && record.retry_ms > now.monotonic_ms {
             self.records.put(offset, Record { state: State::BackingOff, ..record });
         } else if is_in_log && record.delivery_count == 0 && record.due_ms > now.wall_ms && self.policy.has_delays() {
+            // A malformed delay header has no due time: the record is rejected, or keeps waiting.
             if record.due_ms == DUE_MALFORMED && self.policy.rejects_malformed_delays() {
                 self.archive(offset, Record { due_ms: 0, ..record }, DeadLetterCause::Rejected, None);
             } else {
@@ -59,6 +60,8 @@ impl SharePartition {
             self.begin_transition(offset, record, Outcome::Finish);
             return;
         }
+        // A record waits for the earlier ones of its key. After a load, it also waits until its key
+        // has been read from the log again.
         let is_blocked = match record.key {
             Some(key) => self.records.first_of_key(key).is_some_and(|first| first < offset),
             None => self.unkeyed_from.is_some_and(|from| offset >= from),

@@ -99,6 +99,8 @@ impl SharePartition {
         let finished = |gap: Range<i64>| StateRange { first: gap.start, last: gap.end - 1, state: None };
         let mut gaps = mem::take(&mut self.writes.gaps).into_iter().map(finished).peekable();
         let mut changes = Vec::new();
+        // Merges the records and the gaps in offset order, and keeps the offsets whose transitions
+        // this write completes.
         changed.retain(|&offset| {
             let Some(record) = self.records.get(offset) else { return false };
             while let Some(gap) = gaps.next_if(|gap| gap.first < offset) {

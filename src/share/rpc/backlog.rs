@@ -90,6 +90,7 @@ impl LogSample {
 
 /// The latest sample of each backlog, if it has one.
 pub(crate) type Samples = BTreeMap<BacklogStart, Option<LogSample>>;
+/// A backlog to measure, with its previous sample, from which the leader continues its search.
 type Probe = (BacklogStart, Option<LogSample>);
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! A cluster with load, on which plans complete at once.
+//! A model cluster with load for the planner's tests, on which plans complete at once.
 
 use crate::planner::*;
 use rookery_raft::delta::MetadataDelta;

@@ -413,8 +413,8 @@ impl ClassicGroup {
     ) -> (MemberId, Option<RequestId>, Option<RequestId>) {
         let old_id = self.static_members.get(instance_id).cloned().expect("the caller found the instance id");
         let mut member = self.members.remove(&old_id).expect("static_members names members");
-        let waited = (member.awaiting_join.take(), member.awaiting_sync.take());
-        self.awaiting_join -= usize::from(waited.0.is_some());
+        let (waiting_join, waiting_sync) = (member.awaiting_join.take(), member.awaiting_sync.take());
+        self.awaiting_join -= usize::from(waiting_join.is_some());
         self.pending_sync.remove(&old_id);
         self.member_bytes -= member.memory_bytes();
         member.member_id = new_id.clone();
@@ -424,7 +424,7 @@ impl ClassicGroup {
         if self.is_leader(&old_id) {
             self.leader = Some(new_id.clone());
         }
-        (old_id, waited.0, waited.1)
+        (old_id, waiting_join, waiting_sync)
     }
 
     /// Parks a JoinGroup, and returns the one that it replaces.

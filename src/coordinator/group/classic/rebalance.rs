@@ -137,7 +137,7 @@ impl ClassicGroup {
                 cx.out.respond(request, GroupResponse::Join(response));
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
-                self.note(cx, Cause::Rejoined, &id);
+                self.record_event(cx, Cause::Rejoined, &id);
                 self.update_and_rebalance(cx, request, join);
             }
             GroupState::Empty => cx.refuse_join(request, id, CoordinatorError::UnknownMemberId),
@@ -166,7 +166,7 @@ impl ClassicGroup {
             awaited_until: None,
             rejoin_budget: Default::default(),
         });
-        self.note(cx, Cause::Joined, &id);
+        self.record_event(cx, Cause::Joined, &id);
         // A new member sends no heartbeats before its JoinGroup returns. This timeout removes it if
         // its client has gone.
         cx.schedule(self.session_key(&id), cx.config.new_member_join_timeout);
@@ -204,7 +204,7 @@ impl ClassicGroup {
     ) {
         let leader_before = self.leader.clone();
         if let Some(old_id) = self.static_member(instance) {
-            self.note(cx, Cause::Replaced, old_id);
+            self.record_event(cx, Cause::Replaced, old_id);
         }
         let (old_id, join_waiting, sync_waiting) = self.replace_static(instance, &id);
         tracing::info!(
@@ -225,13 +225,13 @@ impl ClassicGroup {
         let topics_before = self.topics_of(&id);
         join.member_id = id.clone();
         self.update(cx, request, join);
-        self.note(cx, Cause::Joined, &id);
+        self.record_event(cx, Cause::Joined, &id);
         self.restart_session(cx, &id);
         match self.state {
             GroupState::Stable => {
                 let record = self.to_record(|member| member.assignment.clone());
-                let stays = self.select_protocol() == self.protocol && self.topics_of(&id) == topics_before;
-                if !stays || encoded_group_bytes(&record) > cx.record_bytes_max {
+                let keeps_assignment = self.select_protocol() == self.protocol && self.topics_of(&id) == topics_before;
+                if !keeps_assignment || encoded_group_bytes(&record) > cx.record_bytes_max {
                     return self.rebalance_or_complete_join(cx);
                 }
                 self.take_join(&id);
@@ -320,7 +320,7 @@ impl ClassicGroup {
                 member = &*id,
                 "member removed: did not join the rebalance in time"
             );
-            self.note(cx, Cause::TooSlow, &id);
+            self.record_event(cx, Cause::TooSlow, &id);
             cx.timers.cancel(&self.session_key(&id));
             self.remove(&id);
         }
@@ -503,7 +503,7 @@ impl ClassicGroup {
         }
         for id in std::mem::take(&mut self.pending_sync) {
             tracing::info!(group = &*self.group_id, member = &*id, "member removed: did not send SyncGroup in time");
-            self.note(cx, Cause::TooSlow, &id);
+            self.record_event(cx, Cause::TooSlow, &id);
             cx.timers.cancel(&self.session_key(&id));
             self.remove(&id);
         }
@@ -555,7 +555,7 @@ impl ClassicGroup {
             }
             identity.member_id.clone()
         };
-        self.note(cx, Cause::Left, &id);
+        self.record_event(cx, Cause::Left, &id);
         self.evict_member(cx, &id);
         Ok(())
     }
@@ -591,7 +591,7 @@ impl ClassicGroup {
         }
         if self.member(id).is_some_and(|member| !member.has_satisfied_heartbeat()) {
             tracing::info!(group = &*self.group_id, member = id, "member removed: session timed out");
-            self.note(cx, Cause::SessionExpired, id);
+            self.record_event(cx, Cause::SessionExpired, id);
             if self.member(id).is_some_and(|member| member.awaited_until.is_some()) {
                 // JoinGroups that clients abandoned during the outage were issued ids too. A client
                 // that is still there gets UNKNOWN_MEMBER_ID and requests another.
@@ -612,6 +612,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Ends the wait for a member that had sent nothing since an outage ([`Self::resumed`]).
     fn end_silence(&mut self, id: &str) {
         if self.member(id).is_some_and(|member| member.awaited_until.is_some()) {
             self.update_member(id, |member| member.awaited_until = None);
@@ -637,6 +638,8 @@ impl ClassicGroup {
         }
     }
 
+    /// Makes the members that have sent nothing since an outage expire at their `awaited_until`, so
+    /// that they do not stall a rebalance.
     fn shorten_silent_sessions(&self, cx: &mut Context<'_>) {
         for member in self.members() {
             if let Some(at) = member.awaited_until {
@@ -681,9 +684,9 @@ impl ClassicGroup {
     }
 
     /// Adds a change of a current member to the group's history.
-    fn note(&self, cx: &mut Context<'_>, cause: Cause, id: &str) {
+    fn record_event(&self, cx: &mut Context<'_>, cause: Cause, id: &str) {
         if let Some(Member { client_id, client_host, .. }) = self.member(id) {
-            cx.rebalances.note(&self.group_id, GroupEvent::new(cx.now, cause, id, client_id, client_host));
+            cx.rebalances.record_event(&self.group_id, GroupEvent::new(cx.now, cause, id, client_id, client_host));
         }
     }
 

@@ -122,6 +122,7 @@ impl ClassicGroup {
         for member in self.members().filter(|member| !member.assignment.is_empty()) {
             let assignment = ConsumerProtocolAssignment::from_bytes(member.assignment.clone()).ok()?;
             for assigned in &assignment.assigned_partitions {
+                // The topic is covered once a member has its expected partition, or a higher one.
                 if assigned.partitions.iter().max() >= unassigned.get(&*assigned.topic) {
                     unassigned.remove(&*assigned.topic);
                 }

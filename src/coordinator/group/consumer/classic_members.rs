@@ -93,6 +93,7 @@ impl ConsumerGroup {
 
         let is_new = join.member_id.is_empty();
         let id = if is_new { new_member_id(cx.random) } else { join.member_id };
+        // The member that this join updates or replaces, if there is one.
         let old = match join.group_instance_id.as_deref() {
             None if is_new && join.requires_known_member_id => {
                 return Ok(JoinGroupResponse::refused(id, CoordinatorError::MemberIdRequired));
@@ -156,6 +157,8 @@ impl ConsumerGroup {
         };
         let protocol = protocol.filter(|_| sync.protocol_type.as_deref().is_none_or(|name| name == CONSUMER));
         let protocol = protocol.ok_or(CoordinatorError::InconsistentGroupProtocol)?;
+        // A newer target exists, so the member rejoins. If it has partitions to revoke, it must
+        // first get the assignment that omits them.
         if member.current.epoch < self.assignment_epoch && member.current.revoking.is_empty() {
             return Err(self.request_rejoin(cx, id));
         }
@@ -202,6 +205,7 @@ impl ConsumerGroup {
         self.member(id).current.epoch < self.epoch
     }
 
+    /// The classic member that sent a request, if `generation` is its member epoch.
     fn classic_sender(
         &self,
         id: &str,

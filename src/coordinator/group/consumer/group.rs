@@ -115,15 +115,15 @@ impl ConsumerGroup {
         new: MemberMetadata,
     ) {
         let Some(old_id) = old else {
-            cx.note(Cause::Joined, id, &new.client_id, &new.client_host);
+            cx.record_event(Cause::Joined, id, &new.client_id, &new.client_host);
             self.progress.needs_new_epoch = true;
             return self.store_metadata(cx, id, new);
         };
         let Member { metadata: old, current, target, .. } = self.member(old_id);
         let affects_target = old.topics != new.topics || old.pattern != new.pattern || old.assignor != new.assignor;
         if old_id != id {
-            cx.note(Cause::Replaced, old_id, &old.client_id, &old.client_host);
-            cx.note(Cause::Joined, id, &new.client_id, &new.client_host);
+            cx.record_event(Cause::Replaced, old_id, &old.client_id, &old.client_host);
+            cx.record_event(Cause::Joined, id, &new.client_id, &new.client_host);
             tracing::info!(group = &*self.id, old = &**old_id, new = &**id, "static member replaced");
             let current = Assignment { epoch: 0, previous_epoch: 0, ..current.clone() };
             let target = target.clone();
@@ -133,7 +133,7 @@ impl ConsumerGroup {
             self.store_current(cx, id, current);
         } else if *old != new {
             if affects_target {
-                cx.note(Cause::Rejoined, id, &new.client_id, &new.client_host);
+                cx.record_event(Cause::Rejoined, id, &new.client_id, &new.client_host);
             }
             if new.classic.is_none() {
                 self.expect_classic(cx, id, ClassicPhase::Heartbeat);
@@ -179,7 +179,7 @@ impl ConsumerGroup {
     /// Removes a member and frees its partitions. The caller must then call `advance`.
     pub(super) fn remove_member(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, cause: Cause) {
         if let Some(Member { metadata, .. }) = self.roster.members().get(id) {
-            cx.note(cause, id, &metadata.client_id, &metadata.client_host);
+            cx.record_event(cause, id, &metadata.client_id, &metadata.client_host);
         }
         self.erase_member(cx, id);
         self.progress.needs_new_epoch = true;
@@ -273,6 +273,8 @@ impl ModernGroup for ConsumerGroup {
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
         let commit = committer.commit;
         let epoch = commit.generation;
+        // Tools commit without an epoch to an empty group, and TxnOffsetCommit before version 3
+        // cannot name a member.
         let is_anonymous = epoch == -1 && commit.member_id.is_empty() && commit.group_instance_id.is_none();
         if (epoch < 0 && self.is_empty()) || (committer.transactional && is_anonymous) {
             return Ok(());
@@ -289,6 +291,7 @@ impl ModernGroup for ConsumerGroup {
         let was_held = |partition| {
             member.current.held_since(partition).is_some_and(|since| since <= epoch) || mutation!(CommitMovedPartition)
         };
+        // An older epoch may still commit the partitions that the member has held since (KIP-1251).
         if epoch == member.current.epoch || (epoch < member.current.epoch && partitions.all(was_held)) {
             return Ok(());
         }

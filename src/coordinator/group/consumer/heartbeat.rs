@@ -1,4 +1,7 @@
 //! ConsumerGroupHeartbeat: a member joins, reports what it owns, gets its assignment, or leaves.
+//!
+//! Member epoch 0 is a join, and a negative one is a leave. During a *hold*, members get empty
+//! assignments so that the group can pause or its offsets can move (`control/mod.rs`).
 
 use super::assignor::Assignor;
 use super::group::ConsumerGroup;
@@ -80,10 +83,10 @@ impl GroupShard {
         let handle = |group: &mut ConsumerGroup, cx: &mut GroupContext<'_>| group.heartbeat(cx, &heartbeat);
         if heartbeat.epoch != 0 {
             self.check_not_moved(id)?;
-            self.note_consumer_heartbeat(now, id, &heartbeat.member_id);
+            self.track_consumer_heartbeat(now, id, &heartbeat.member_id);
             let response = self.with_modern(now, id, out, handle)?;
             if heartbeat.epoch < 0 {
-                self.note_leave(id, &heartbeat.member_id);
+                self.track_leave(id, &heartbeat.member_id);
             } else if heartbeat.owned.is_some() && self.end_hold_after(now, id, &heartbeat.member_id, out) {
                 // Handled like a retry, the heartbeat gets the new assignment an interval earlier.
                 return self.with_modern(now, id, out, handle);
@@ -165,7 +168,8 @@ impl ConsumerGroup {
             if member.metadata.classic.is_some() {
                 return Err(GroupError::new(ErrorCode::UnknownMemberId, "The member uses the classic protocol."));
             }
-            // A repeated heartbeat without partitions claims none that the member does not hold.
+            // After a lost response, librdkafka repeats its previous epoch without listing
+            // partitions. Treat that as an empty list, so that the member is not fenced.
             let claimed = (!member.delivery.knows_epoch).then(Partitions::new);
             member.current.check_epoch(heartbeat.epoch, heartbeat.owned.as_ref().or(claimed.as_ref()))?;
             (Some(id.clone()), heartbeat.applied_to(&member.metadata))
@@ -198,11 +202,13 @@ impl ConsumerGroup {
     ) -> ConsumerGroupHeartbeatResponse {
         let id = &heartbeat.member_id;
         self.update_member(cx, id, accepted.old.as_ref(), accepted.metadata);
-        self.note_subscriber(id, heartbeat.access.as_ref());
+        self.use_subscriber_rights(id, heartbeat.access.as_ref());
         self.advance(cx);
         let delivery = self.member(id).delivery;
         let is_join = heartbeat.epoch == 0;
         let owned = heartbeat.owned.as_ref();
+        // An assignment stays until the member has received it. Otherwise a report that omits a
+        // partition could mean "not yet" as well as "revoked".
         let may_change = is_join
             || (self.roster.observe_acknowledgement(id, cx.now.monotonic, owned)
                 && (owned.is_some() || delivery.has_assignment()));

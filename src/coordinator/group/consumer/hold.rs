@@ -10,7 +10,8 @@ use rookery_raft::image::MetadataImage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Whether a static member has left. Its successor starts without a position.
+/// Whether a static member has left and not returned yet. Its next process fetches the committed
+/// offsets, so a hold need not wait for it.
 fn is_away(member: &Member) -> bool {
     member.current.epoch == STATIC_LEAVE_EPOCH
 }

@@ -69,6 +69,7 @@ fn resolve(
 ) -> Resolution {
     let fingerprint = image.topics.iter().fold(0u128, |sum, topic| sum.wrapping_add(topic.id.0.as_u128()));
     let acls = image.acls.revision().clone();
+    // Reuse the stored matches unless the topics, the ACLs or the principal have changed.
     let topics = match resolved_for.zip(stored.clone()) {
         Some((old, topics)) if old.fingerprint == fingerprint && old.acls == acls && old.access == access => topics,
         _ => {
@@ -94,7 +95,7 @@ fn resolve(
 
 impl ConsumerGroup {
     /// Uses this member's rights for its pattern, unless another subscriber's are in use.
-    pub(super) fn note_subscriber(&mut self, id: &MemberId, access: Option<&Arc<Access>>) {
+    pub(super) fn use_subscriber_rights(&mut self, id: &MemberId, access: Option<&Arc<Access>>) {
         let pattern_of = |id: &MemberId| self.roster.members().get(id)?.metadata.pattern.as_ref();
         let Some(pattern) = pattern_of(id) else { return };
         let subscribers = &mut self.pattern_checks.subscribers;

@@ -238,6 +238,7 @@ fn decode_current(value: &CurrentValue) -> Assignment {
     let decode = |topics: &[TopicPartitions]| {
         let mut held = BTreeMap::new();
         for topic in topics {
+            // A partition without a stored assignment epoch gets the member's epoch.
             let stored = topic.assignment_epochs.iter().flatten().copied();
             let epochs = stored.chain(std::iter::repeat(value.member_epoch.max(0)));
             held.extend(of_topic(topic.topic_id, &topic.partitions).zip(epochs));

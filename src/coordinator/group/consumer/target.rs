@@ -33,7 +33,7 @@ impl ConsumerGroup {
             return;
         }
         if self.is_empty() {
-            // An emptied map keeps its first node.
+            // Frees the maps' memory: an emptied `BTreeMap` keeps its first node.
             self.roster = Roster::new(&self.id);
             // Starts the retention of the offsets, even if the next assignment is delayed.
             self.store_assignment_epoch(cx, self.assignment_epoch);
@@ -93,7 +93,7 @@ impl ConsumerGroup {
 
     fn install(&mut self, cx: &mut GroupContext<'_>, target: Target) {
         if target.epoch <= self.assignment_epoch {
-            // A hold has overtaken the computation.
+            // The group was paused meanwhile, which stored a newer, empty target (`hold.rs`).
             return self.progress.assigned(cx);
         }
         let mut by_member = BTreeMap::new();

@@ -3,7 +3,8 @@
 //!
 //! A TxnOffsetCommit may name no member and no generation, and healthy members of older clients
 //! send the same request. So a *fence* refuses only what a member that has followed the move does
-//! not send. It outlasts the guard of its partition, and ends with the report of the operation.
+//! not send. It outlasts the partition's *guard*, which refuses changes until the next owner has
+//! fetched the moved offset, and ends when the report of the operation expires.
 //!
 //! | commit to a moved partition | evidence that it is stale |
 //! |---|---|
@@ -35,13 +36,13 @@ pub(super) struct Fences {
 }
 
 impl Fences {
-    pub fn note_removal(&mut self, host: &Arc<str>) {
+    pub fn fence_host(&mut self, host: &Arc<str>) {
         if self.hosts.len() < HOSTS_MAX && host.len() <= HOST_BYTES_MAX {
             self.hosts.insert(host.clone());
         }
     }
 
-    pub fn note_move(&mut self, moved: &[MovedOffset]) {
+    pub fn fence_offsets(&mut self, moved: &[MovedOffset]) {
         if !self.hosts.is_empty() {
             let key = |it: &MovedOffset| TopicPartition { topic: it.topic.clone(), partition: it.partition };
             self.offsets.extend(moved.iter().map(|it| (key(it), it.new)));

@@ -1,6 +1,9 @@
 //! What the requests of a group's members show during a hold (in which they get empty assignments)
 //! and after it.
 //!
+//! A *holder* is a member that may still use its old partitions. A *guard* refuses commits to a
+//! moved partition until its next owner has fetched the new offset.
+//!
 //! | member | has released its partitions when |
 //! |---|---|
 //! | of the consumer protocol | it has confirmed their revocation |
@@ -150,7 +153,7 @@ impl Control {
             report.progress = progress;
             if progress == MemberProgress::Removed {
                 self.removed += 1;
-                self.fences.note_removal(&report.client_host);
+                self.fences.fence_host(&report.client_host);
             }
         }
     }
@@ -247,7 +250,7 @@ impl GroupShard {
     }
 
     /// Applies a JoinGroup. A member that cannot take part in a hold must wait for its end.
-    pub(in crate::group) fn note_join(&mut self, now: Now, join: &JoinGroupRequest) -> Result<(), CoordinatorError> {
+    pub(in crate::group) fn track_join(&mut self, now: Now, join: &JoinGroupRequest) -> Result<(), CoordinatorError> {
         let Some(control) = self.controls.0.get_mut(&join.group_id).filter(|it| it.is_held) else { return Ok(()) };
         if !is_controllable(&join.protocol_type, join.protocols.iter().map(|it| &*it.name)) {
             return Err(CoordinatorError::CoordinatorLoadInProgress);
@@ -275,14 +278,15 @@ impl GroupShard {
     }
 
     /// Applies the successful SyncGroup of a classic member of a consumer group.
-    pub(in crate::group) fn note_sync(&mut self, id: &str, member_id: &str) {
+    pub(in crate::group) fn track_sync(&mut self, id: &str, member_id: &str) {
         if let Some(holder) = self.controls.0.get_mut(id).and_then(|control| control.holders.get_mut(member_id)) {
             holder.emptied();
         }
     }
 
-    /// Applies a Heartbeat. A member that lists its partitions also sends them while it revokes.
-    pub(in crate::group) fn note_heartbeat(&mut self, id: &str, member_id: &str) {
+    /// Applies a Heartbeat, which shows that a member has taken its empty assignment. That does not
+    /// hold for one that lists owned partitions: it also sends heartbeats while it revokes them.
+    pub(in crate::group) fn track_heartbeat(&mut self, id: &str, member_id: &str) {
         if let Some(control) = self.controls.0.get_mut(id)
             && control
                 .holders
@@ -295,7 +299,7 @@ impl GroupShard {
 
     /// Applies a ConsumerGroupHeartbeat before it is handled. A member is not late until it was
     /// asked to revoke, which takes several heartbeats after a failover (`consumer/delivery.rs`).
-    pub(in crate::group) fn note_consumer_heartbeat(&mut self, now: Now, id: &str, member_id: &str) {
+    pub(in crate::group) fn track_consumer_heartbeat(&mut self, now: Now, id: &str, member_id: &str) {
         let is_unasked = |group: &ConsumerGroup| !group.is_revoking(member_id);
         if self.controls.is_held(id)
             && self.modern::<ConsumerGroup>(id).is_ok_and(is_unasked)
@@ -306,7 +310,7 @@ impl GroupShard {
     }
 
     /// Applies the request with which a member has left.
-    pub(in crate::group) fn note_leave(&mut self, id: &str, member_id: &str) {
+    pub(in crate::group) fn track_leave(&mut self, id: &str, member_id: &str) {
         if let Some(control) = self.controls.0.get_mut(id) {
             control.end_holder(member_id, MemberProgress::Left);
         }
@@ -314,7 +318,7 @@ impl GroupShard {
 
     /// Applies an OffsetFetch that names `topics`: ends the guards of the partitions that the
     /// sender owns. Most versions name no member, so its client id and host identify it.
-    pub(in crate::group) fn note_fetch(
+    pub(in crate::group) fn track_fetch(
         &mut self,
         now: Now,
         id: &GroupId,

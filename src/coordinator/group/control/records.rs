@@ -1,6 +1,8 @@
 //! The record of a group that is paused, or whose offsets are being moved. It needs
 //! `metadata.version` 9.
 //!
+//! The parent module defines *hold*, *guard* and *move*, and `fences.rs` the *fences*.
+//!
 //! The key is the type and the group id. Strings have an i16 length, and lists an i32 count.
 //!
 //! | field of the value | type |

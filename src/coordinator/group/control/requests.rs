@@ -1,4 +1,7 @@
 //! Starts a pause, a resumption or a move, and reports its progress.
+//!
+//! A *move* sets a running group's offsets. It and a pause begin with a *hold*, in which members
+//! get empty assignments. The parent module also defines *holder* and *guard*.
 
 use super::members::{is_controllable, reported_id};
 use super::{Control, ControlAction, ControlError, ControlOperation, ControlRequest, ControlStatus, OffsetMove};
@@ -129,8 +132,8 @@ impl GroupShard {
         control.removed = 0;
         control.is_done = false;
         control.moved.clear();
-        // Only a pause has evidence to reuse. After a resumption the group can still be held, but
-        // its holders are forgotten.
+        // A paused group already tracks who has released its partitions. After a resumption the
+        // group can still be held, but its holders are forgotten.
         let mut needs_hold = control.paused_unix_ms.is_none();
         let mut ends_pause = false;
         let mut immediate = None;

@@ -1,5 +1,8 @@
 //! Takes an operation from its hold (in which members get empty assignments) to its end. A timer
 //! repeats the steps until nothing is left to do.
+//!
+//! A *holder* is a member that may still use its old partitions. A *guard* refuses commits to a
+//! moved partition until its next owner has fetched the new offset.
 
 use super::members::{Holder, reported_id};
 use super::{Control, GroupView, MemberProgress, MovedOffset, OffsetMove};
@@ -223,7 +226,7 @@ impl GroupShard {
         tracing::info!(group = &**id, partitions = moved.len(), refusal = refusal.as_deref(), "move of offsets ended");
         let Some(control) = self.controls.0.get_mut(id) else { return };
         control.refusal = refusal;
-        control.fences.note_move(&moved);
+        control.fences.fence_offsets(&moved);
         control.moved = moved;
     }
 

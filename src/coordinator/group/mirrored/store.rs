@@ -159,6 +159,7 @@ impl GroupShard {
             if copied.is_ok() && log_start.is_none_or(|start| start >= offset.offset) {
                 self.mirrors.waits.end(now, &id, key);
             }
+            // Each topic reports one conflict, and any other kind replaces `Members`.
             if conflicts.get(&key.topic_id).is_none_or(|known| *known == Conflict::Members) {
                 conflicts.extend(copied.err().map(|conflict| (key.topic_id, conflict)));
             }
@@ -179,7 +180,8 @@ impl GroupShard {
     ) -> Result<Option<CopiedOffset>, Conflict> {
         let id = &group.id;
         let is_read = self.has_subscribers(id, topic) && !self.mirrors.waits.is_waiting(id, key);
-        // With a reader, `needs_copy` permits no write either.
+        // An open transaction is about to commit a local offset. If a member reads the topic,
+        // `needs_copy` decides instead, and permits no write either.
         if self.offsets.is_pending(id, topic, key.partition) && !is_read {
             return Err(Conflict::LocalOffset);
         }
@@ -197,7 +199,8 @@ impl GroupShard {
             Some(offset) => CopiedOffset { offset, leader_epoch: -1, metadata: Arc::default() },
             None => source.clone(),
         };
-        // The adoption may have removed the output of an adopted offset.
+        // A held offset never rewinds a copied one. It does replace an adopted one, because the
+        // adoption may have removed the output of the records before that.
         let is_enough = stored.is_some_and(|(origin, offset, _)| origin == Origin::Copied && offset >= new.offset);
         Ok((log_start.is_none() || !is_enough).then_some(new))
     }

@@ -15,7 +15,7 @@ use rookery_raft::record::{ConfigResource, ConfigResourceType, FeatureLevel};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+const PROTOCOLS_SETTING: &str = "group.coordinator.rebalance.protocols";
 
 /// A broker's `group.*` settings.
 #[derive(Debug)]
@@ -66,16 +66,22 @@ impl ProtocolConfigs {
         set_on_group(image, group_id, name).unwrap_or_else(|| self.group_default(image, name))
     }
 
-    /// The value of a group config that is a whole number.
+    /// The value of a group config that is a whole number. A value that the group sets is clamped
+    /// to the broker's bounds, and its heartbeat interval is kept below its session timeout.
     pub fn group_number(&self, image: &MetadataImage, group_id: &str, name: &str) -> i64 {
         match set_on_group(image, group_id, name).and_then(|value| value.parse::<i64>().ok()) {
             Some(value) => {
                 let bounds = self.bounds(image, name);
                 let value = value.max(*bounds.start()).min(*bounds.end());
-                let session = name
+                let session_timeout = name
                     .strip_suffix(".heartbeat.interval.ms")
                     .map(|group_type| self.group_number(image, group_id, &format!("{group_type}.session.timeout.ms")));
-                session.filter(|session| value >= *session).map_or(value, |session| (session / 3).max(1))
+                match session_timeout {
+                    // A broker's default or bound can change after the interval was validated.
+                    // Sessions would then expire between heartbeats, so send three per session.
+                    Some(timeout) if value >= timeout => (timeout / 3).max(1),
+                    _ => value,
+                }
             }
             None => {
                 let default = self.group_default(image, name).parse();
@@ -84,14 +90,17 @@ impl ProtocolConfigs {
         }
     }
 
+    /// The range that the broker's `group.TYPE.min.*` and `group.TYPE.max.*` allow for `name`.
     fn bounds(&self, image: &MetadataImage, name: &str) -> RangeInclusive<i64> {
         let bound = |which: &str| {
             let (group_type, rest) = name.split_once('.')?;
+            // Kafka drops `num.` from the name of a bound: `streams.num.standby.replicas` is
+            // limited by `group.streams.max.standby.replicas`.
             let def = definition(&format!("group.{group_type}.{which}.{}", rest.trim_start_matches("num.")))?;
             Some(self.broker_number(image, def.name))
         };
         match (bound("min"), bound("max")) {
-            // The config's definition has the only range.
+            // The broker has no bounds for this config, so only the controller checks it.
             (None, None) => i64::MIN..=i64::MAX,
             (min, max) => min.unwrap_or(0)..=max.unwrap_or(i32::MAX.into()),
         }
@@ -110,6 +119,7 @@ impl ProtocolConfigs {
         for &(name, value) in changes {
             let Some(def) = config_def::definition(ConfigResourceType::Group, name) else { continue };
             let text = def.normalize(value.unwrap_or_else(|| self.group_default(image, name)));
+            // Bounds apply only to numbers, and not to configs that are accepted but ignored.
             let (config_def::Effect::Does(_), Ok(number)) = (def.effect, text.parse::<i64>()) else { continue };
             let bounds = self.bounds(image, name);
             has_new_value |= value.is_some();
@@ -124,6 +134,7 @@ impl ProtocolConfigs {
             let value =
                 |name: &str| numbers.get(name).copied().unwrap_or_else(|| self.group_number(image, group_id, name));
             let is_changed = numbers.contains_key(&*heartbeat) || numbers.contains_key(&*session);
+            // A request that only deletes values always passes, so that defaults can be restored.
             if is_changed && has_new_value && value(&heartbeat) >= value(&session) {
                 return Err(format!("{session} must be greater than {heartbeat}"));
             }
@@ -142,12 +153,15 @@ impl ProtocolConfigs {
         // As in Kafka, the setting does not apply to share groups.
         let is_listed = || {
             group_type == GroupType::Share
-                || self.broker_text(image, PROTOCOLS).split(',').any(|item| item.trim().eq_ignore_ascii_case(name))
+                || self
+                    .broker_text(image, PROTOCOLS_SETTING)
+                    .split(',')
+                    .any(|item| item.trim().eq_ignore_ascii_case(name))
         };
         let remedy = if !image.features.is_finalized(feature) {
             "upgrade all nodes, then run `rookery cluster finalize-upgrade`".to_owned()
         } else if !is_listed() {
-            format!("add it to {PROTOCOLS}")
+            format!("add it to {PROTOCOLS_SETTING}")
         } else {
             return Ok(());
         };

@@ -74,8 +74,9 @@ impl<'a> GroupContext<'a> {
     }
 
     /// Adds a member's change to the group's history.
-    pub fn note(&mut self, cause: Cause, member_id: &str, client_id: &str, client_host: &str) {
-        self.rebalances.note(&self.group_id, GroupEvent::new(self.now, cause, member_id, client_id, client_host));
+    pub fn record_event(&mut self, cause: Cause, member_id: &str, client_id: &str, client_host: &str) {
+        self.rebalances
+            .record_event(&self.group_id, GroupEvent::new(self.now, cause, member_id, client_id, client_host));
     }
 
     /// Counts a new group epoch, in the history and in the metrics.

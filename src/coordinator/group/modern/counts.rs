@@ -13,6 +13,7 @@ impl<K> Default for Counts<K> {
 }
 
 impl<K: Ord> Counts<K> {
+    /// Adds one occurrence for each key in `new`, and removes one for each in `old`.
     pub fn replace(&mut self, old: impl IntoIterator<Item = K>, new: impl IntoIterator<Item = K>) {
         for key in new {
             *self.0.entry(key).or_default() += 1;

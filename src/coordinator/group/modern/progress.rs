@@ -14,7 +14,7 @@ use std::time::Duration;
 const SMALL_GROUP_SIZE: usize = 4096;
 /// A small group skips an assignment interval up to this length, which is the default.
 const SKIPPED_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// The shortest interval after a change.
+/// The shortest heartbeat interval after a change, unless the configured one is shorter.
 const SHORTEST_INTERVAL_MS: u128 = 500;
 
 /// State that is not stored. Times are on the monotonic clock.

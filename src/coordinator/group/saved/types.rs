@@ -134,6 +134,7 @@ impl SavedPage {
     }
 }
 
+/// `end` if the tiered log contains it. Otherwise at most that log's end, without an epoch.
 fn clamped(image: &MetadataImage, id: TopicIdPartition, end: StateEnd) -> StateEnd {
     match image.remote_pointer(id) {
         Some(pointer) if end.offset <= pointer.end && end.epoch <= Some(pointer.last_epoch) => end,

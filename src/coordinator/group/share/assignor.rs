@@ -49,6 +49,8 @@ pub(super) fn assign(subscribers: &[Subscriber], image: &TopicsImage) -> Vec<Par
 /// them.
 fn assign_pool(topics: &[&TopicImage], previous: &[&Partitions]) -> Vec<Partitions> {
     let partition_count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    // Each partition gets `sharing` members. Each member gets `quota` partitions, and `extras` of
+    // them get one more.
     let sharing = previous.len().div_ceil(partition_count);
     let quota = partition_count * sharing / previous.len();
     let mut extras = partition_count * sharing % previous.len();

@@ -114,7 +114,7 @@ impl Members {
             self.topics.replace(member.metadata.topics.iter().cloned(), []);
         }
         if self.by_id.is_empty() {
-            // An emptied map keeps its first node.
+            // Frees the maps' memory: an emptied `BTreeMap` keeps its first node.
             self.by_id = BTreeMap::new();
             self.topics = Counts::default();
         }

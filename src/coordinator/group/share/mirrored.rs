@@ -1,5 +1,7 @@
 //! Stores the start offsets of share groups that a mirror copies from another cluster; see
 //! [`crate::group::mirrored`].
+//!
+//! An `Origin` says whether a start offset is local, was copied, or predates the mirroring.
 
 use super::group::ShareGroup;
 use crate::group::GroupShard;

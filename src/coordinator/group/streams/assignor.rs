@@ -115,10 +115,12 @@ impl<'a> Builder<'a> {
         let above_base = self.assigned.iter().filter(|tasks| tasks.len() > base).count();
         let mut quota = Quota { base, extra: total % self.members.len() - above_base };
         self.place_active(&mut tasks, &mut quota, |this, id, limit| {
+            // First, a task stays with its previous owner.
             let &(state, member) = this.local_state.get(&id)?.first()?;
             (state == LocalState::Assigned(Role::Active) && this.load(member) < limit).then_some(member)
         });
         self.place_active(&mut tasks, &mut quota, |this, id, limit| {
+            // Second, it goes to a process that has its state.
             this.members_with_state(id).find(|&member| this.load(member) < limit)
         });
         // In this order the tasks of each subtopology are spread over the members.
@@ -159,11 +161,12 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// A member that already has the task's state, unless another one spreads the tags better.
     fn sticky_standby(&self, id: TaskId, limit: usize) -> Option<usize> {
         let candidates = self.members_with_state(id).filter(|&member| self.load(member) < limit);
         let allowed = candidates.filter_map(|member| Some((self.shared_tags(id, member)?, member)));
         let (shared, member) = allowed.min_by_key(|&(shared, _)| shared)?;
-        (shared == 0 || shared == self.best_standby(id)?.0).then_some(member)
+        (shared == 0 || self.best_standby(id).is_some_and(|(fewest, _)| shared == fewest)).then_some(member)
     }
 
     /// The fewest shared tag values, and the least loaded member that has them.

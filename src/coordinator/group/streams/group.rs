@@ -157,6 +157,8 @@ impl ModernGroup for StreamsGroup {
     fn validate_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
         let commit = committer.commit;
         let epoch = commit.generation;
+        // Tools commit without an epoch to an empty group, and TxnOffsetCommit before version 3
+        // cannot name a member.
         let is_anonymous = epoch == -1 && commit.member_id.is_empty() && commit.group_instance_id.is_none();
         if (epoch < 0 && self.is_empty()) || (committer.transactional && is_anonymous) {
             return Ok(());
@@ -184,6 +186,7 @@ impl ModernGroup for StreamsGroup {
         let configs = self.metadata.last_assignment_configs.iter().flatten().map(|config| config.value.as_str());
         let problem = self.layout.problem.as_ref().map(|status| status.status_detail.as_str());
         let texts = configs.chain(problem).chain(self.shutdown_requested_by.as_deref());
+        // The group has three records. Each key is a type, a length and the group id.
         allocation_bytes(size_of::<Self>())
             + 3 * record_bytes(4 + self.id.len())
             + texts.map(shared_text_bytes).sum::<usize>()

@@ -1,5 +1,8 @@
 //! Handles StreamsGroupHeartbeat: updates the member and the target, reconciles, and builds the
 //! response.
+//!
+//! The *target* is the assignment that the group has computed for each member. *Reconciling* moves
+//! a member one step towards it.
 
 use super::group::{StreamsGroup, restart_session};
 use super::members::{Member, TASK_OFFSET_BYTES};

@@ -106,6 +106,7 @@ impl Layout {
         }
     }
 
+    /// Applies step 2 of the module doc to one group of co-partitioned topics.
     fn copartition(
         &mut self,
         subtopology: &Subtopology,

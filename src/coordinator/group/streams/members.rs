@@ -51,6 +51,7 @@ impl Default for Member {
 }
 
 impl Member {
+    /// Whether it is a static member that has left and not returned yet.
     pub fn is_away(&self) -> bool {
         self.current.epoch == AWAY_EPOCH
     }

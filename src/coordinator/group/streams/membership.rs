@@ -28,7 +28,7 @@ impl StreamsGroup {
         member.ok_or_else(|| ErrorCode::UnknownMemberId.into())
     }
 
-    /// Handles epoch 0. Returns whether the group needs a new target assignment.
+    /// Handles a join (member epoch 0). Returns whether the group needs a new target assignment.
     pub fn join(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, beat: &mut Heartbeat) -> Result<bool, GroupError> {
         let previous_id = self.predecessor(id, beat.request.instance_id.as_deref())?;
         let is_new = self.members.get(&previous_id).is_none();
@@ -52,10 +52,10 @@ impl StreamsGroup {
         }
         let mut member = self.take_member(cx, &previous_id).unwrap_or_default();
         if previous_id != *id {
-            cx.note(Cause::Replaced, &previous_id, &member.metadata.client_id, &member.metadata.client_host);
+            cx.record_event(Cause::Replaced, &previous_id, &member.metadata.client_id, &member.metadata.client_host);
         }
         let cause = if is_new || previous_id != *id { Cause::Joined } else { Cause::Rejoined };
-        cx.note(cause, id, &metadata.client_id, &metadata.client_host);
+        cx.record_event(cause, id, &metadata.client_id, &metadata.client_host);
         if member.metadata.process_id != metadata.process_id && !mutation!(CarryTasksToOtherProcess) {
             // The new process may already hold copies of these tasks.
             member.current = CurrentAssignment::default();
@@ -96,7 +96,7 @@ impl StreamsGroup {
         Ok(needs_assignment)
     }
 
-    /// Handles epochs -1 and -2.
+    /// Handles a leave: member epoch -1, or -2 for a static member that keeps its tasks.
     pub fn handle_leave(
         &mut self,
         cx: &mut GroupContext<'_>,
@@ -116,7 +116,7 @@ impl StreamsGroup {
 
     pub fn remove_member(&mut self, cx: &mut GroupContext<'_>, id: &MemberId, cause: Cause) {
         if let Some(Member { metadata, .. }) = self.take_member(cx, id) {
-            cx.note(cause, id, &metadata.client_id, &metadata.client_host);
+            cx.record_event(cause, id, &metadata.client_id, &metadata.client_host);
         }
         self.raise_epoch(cx);
         self.finish_shutdown();

@@ -79,6 +79,7 @@ impl GroupShard {
         if out.is_read_only() {
             // Clients do not repeat a leave, and a static member's successor would fail without it.
             let member = self.modern::<StreamsGroup>(&id).and_then(|group| group.sender(&beat.request));
+            // So below min ISR only a leave passes, from a member that has not left already.
             if beat.request.member_epoch >= 0 || !member.is_ok_and(|member| member.current.epoch >= 0) {
                 return Err(ErrorCode::CoordinatorLoadInProgress.into());
             }

@@ -1,4 +1,4 @@
-//! Many idle ids: their memory, their expiry and the cost of requests.
+//! Many idle transactional ids: their memory, their expiry and the cost of requests.
 
 use super::*;
 use crate::packed_map::ENTRIES_READ;

@@ -99,6 +99,7 @@ pub(super) async fn begin(
     Ok(Some(AuditedRequest { change, keys: items.into_iter().map(|item| item.key).collect() }))
 }
 
+/// Identifies one client's commits to a group, so that only the first ones are recorded.
 fn commit_series(context: &RequestContext, group: &str) -> SeriesId {
     SeriesId::of((actor(context), context.client_id.as_deref(), group))
 }

@@ -266,6 +266,7 @@ fn elections(request: &ElectLeadersRequest) -> Vec<Item> {
 }
 
 fn configs(resource_type: i8, name: &str, detail: String) -> Item {
+    // Kafka's `ConfigResource.Type`.
     let type_name = match resource_type {
         2 => "Topic",
         4 => "Broker",
@@ -286,6 +287,7 @@ fn config(name: &str, operation: i8, value: Option<&str>) -> String {
     let is_public = definition.map_or(is_level, |definition| !matches!(definition.kind, ConfigType::Password));
     let value = if is_public { value.unwrap_or_default().trim() } else { "[hidden]" };
     let value = without_url_credentials(name, value);
+    // Kafka's `AlterConfigOp.OpType`: 0 is SET, 1 DELETE, 2 APPEND and 3 SUBTRACT.
     match operation {
         1 => format!("-{name}"),
         2 => format!("{name}+={value}"),
@@ -334,6 +336,7 @@ fn acl_filter(filter: &DeleteAclsFilter) -> Item {
     Item::new(&id_name(filter.resource_type_filter, ResourceType::from_id), name, detail)
 }
 
+/// The name of an enum's wire id. In ACL filters, 1 stands for ANY and 2 for MATCH.
 fn id_name<T: Debug>(id: i8, from_id: fn(u8) -> Option<T>) -> String {
     match (from_id(id.cast_unsigned()), id) {
         (Some(value), _) => format!("{value:?}"),

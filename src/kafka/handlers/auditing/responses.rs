@@ -26,6 +26,7 @@ impl Results {
 
     /// The outcome, and the name of an error or the empty string.
     pub fn outcome(&self, key: &str) -> (AuditOutcome, &'static str) {
+        // The resource's own codes apply unless it has none, or the whole request has failed.
         let own = self.codes.get(key).filter(|codes| !codes.is_empty() && self.overall.is_none_or(|code| code == 0));
         let codes = own.cloned().unwrap_or_else(|| self.overall.into_iter().collect());
         let error = codes.iter().find(|code| **code != 0);

@@ -76,6 +76,7 @@ impl<'a> Caller<'a> {
 
     pub fn may_create_topic(&self, name: &str) -> bool {
         let has = |operation| self.has_on_cluster(operation);
+        // Create on the cluster covers every topic, except that the registry's also needs Alter.
         let may_create_any = has(AclOperation::Create) && (name != SCHEMAS_TOPIC || has(AclOperation::Alter));
         may_create_any || self.may(Action::topic(AclOperation::Create, name))
     }

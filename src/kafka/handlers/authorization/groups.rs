@@ -33,6 +33,7 @@ pub(super) fn find_coordinator(
             _ => Action::cluster(ClusterAction),
         })
     };
+    // Before version 4, a request has one key.
     if caller.version < 4 {
         let Some(error_code) = denial(&request.key) else { return Ruling::Proceed };
         return Ruling::Refuse(FindCoordinatorResponse {

@@ -24,10 +24,15 @@ use rookery_security::acl::Action;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
+/// The first version of OffsetFetch with several groups in one request.
+const BATCHED_FROM: i16 = 8;
+/// The first version of OffsetCommit and OffsetFetch that names topics by id.
+const TOPIC_IDS_FROM: i16 = 10;
+
 pub(super) fn offset_commit(caller: &Caller<'_>, request: &mut OffsetCommitRequest) -> Ruling<OffsetCommitResponse> {
     let group_error = caller.denial(Action::group(Read, &request.group_id));
     let denied = take_denied(&mut request.topics, |topic| {
-        let named = NamedTopic::new(caller.version >= 10, &topic.name, topic.topic_id);
+        let named = NamedTopic::new(caller.version >= TOPIC_IDS_FROM, &topic.name, topic.topic_id);
         let error_code = group_error.or_else(|| caller.topic_denial(Read, &named))?;
         let partitions = topic
             .partitions
@@ -46,7 +51,7 @@ pub(super) fn offset_commit(caller: &Caller<'_>, request: &mut OffsetCommitReque
 }
 
 pub(super) fn offset_fetch(caller: &Caller<'_>, request: &mut OffsetFetchRequest) -> Ruling<OffsetFetchResponse> {
-    if caller.version < 8 {
+    if caller.version < BATCHED_FROM {
         return offset_fetch_of_one_group(caller, request);
     }
     let denied_groups = take_denied(&mut request.groups, |group| {
@@ -56,7 +61,7 @@ pub(super) fn offset_fetch(caller: &Caller<'_>, request: &mut OffsetFetchRequest
     let mut hidden = HiddenTopics::new();
     for group in &mut request.groups {
         hidden.take(&group.group_id, group.topics.as_mut(), |topic| {
-            let named = NamedTopic::new(caller.version >= 10, &topic.name, topic.topic_id);
+            let named = NamedTopic::new(caller.version >= TOPIC_IDS_FROM, &topic.name, topic.topic_id);
             let error_code = caller.topic_denial(Describe, &named)?;
             let partitions = topic.partition_indexes.iter().map(|&partition_index| OffsetFetchResponsePartitions {
                 partition_index,

@@ -226,6 +226,7 @@ impl BatchCheck<'_> {
         Ok(stored)
     }
 
+    /// Handles a batch whose ids could not be resolved: it passes if it is a retry or `may_skip`.
     fn unchecked(&self, batch: RecordBatch, may_skip: bool, why: String) -> Result<RecordBatch, SchemaRefusal> {
         if self.is_retry(&batch) {
             return Ok(batch);

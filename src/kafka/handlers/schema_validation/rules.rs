@@ -50,6 +50,7 @@ impl SchemaRules {
             (_, true) => Mode::Ids,
             (_, false) => return None,
         };
+        // If only payload validation is set, it applies to the values.
         let strategies = [keys.then(|| strategy(KEY_STRATEGY)), (values || !keys).then(|| strategy(VALUE_STRATEGY))];
         let formats =
             if config(FORMAT_VALIDATION) == "true" { StringFormats::Checked } else { StringFormats::Unchecked };

@@ -118,6 +118,7 @@ pub(super) async fn metered<F: Future>(
 }
 
 pub(super) fn charge_time(context: &RequestContext, busy: Duration) {
+    // `request_percentage` counts hundredths of a thread's time.
     charge(context, QuotaKind::Request, busy.as_secs_f64() * 100.0);
 }
 

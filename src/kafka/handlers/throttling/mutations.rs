@@ -29,6 +29,7 @@ impl<'a> MutationQuota<'a> {
     /// Charges one topic's change. If it returns false, the topic must fail with [`EXCEEDED`].
     pub fn admit(&mut self, partitions: usize) -> bool {
         let Some(bucket) = bucket(self.context, Mutation) else { return true };
+        // These versions do not know THROTTLING_QUOTA_EXCEEDED.
         let may_refuse = !matches!(
             (self.context.api, self.context.version),
             (Some(ApiKey::CreateTopics), ..6)
@@ -62,6 +63,7 @@ impl Drop for MutationQuota<'_> {
         // A producer's Metadata request shares its connection with writes to other topics, and
         // a paused heartbeat could end its member's session.
         if self.must_pause && !matches!(self.context.api, Some(ApiKey::Metadata | ApiKey::StreamsGroupHeartbeat)) {
+            // Charging nothing starts the pause for the existing debt.
             charge(self.context, Mutation, 0.0);
         }
     }

@@ -1,4 +1,5 @@
-//! The manager over real replicas and a coordinator that the tests control, in simulated time.
+//! The share manager over real replicas and a coordinator that the tests control, in simulated
+//! time.
 
 mod backend;
 mod delivery;

@@ -1,4 +1,4 @@
-//! Queues whose backlog is in the bucket.
+//! Share groups whose unfinished records are in tiered storage.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Kafka's rules: acquisition, acknowledgement, locks and the delivery limit.
+//! Kafka's rules for a share-partition: acquisition, acknowledgement, locks and the delivery limit.
 
 use super::*;
 use rookery_coordinator::group::share::DeadLetterCause;

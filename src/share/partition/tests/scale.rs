@@ -1,4 +1,4 @@
-//! The cost of 100,000 waiting records.
+//! The cost of 100,000 waiting records in one share-partition.
 
 use super::*;
 use std::process::Command;

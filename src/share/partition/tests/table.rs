@@ -1,4 +1,5 @@
-//! The packed table against a plain map, at sizes where its blocks split and merge.
+//! A share-partition's packed table of records against a plain map, at sizes where its blocks split
+//! and merge.
 
 use super::*;
 use crate::partition::block::STATES;

@@ -1,4 +1,4 @@
-//! The same simulation, while an operator pauses, resumes and moves the group.
+//! The consumer group simulation (`mod.rs`), while an operator pauses, resumes and moves the group.
 //!
 //! Each move sets the offsets of the topic `a` to the next number. A client fetches an offset only
 //! for a partition in which it has no position, and commits that position. Until a moved offset is
@@ -160,7 +160,7 @@ impl Operator {
                         [FetchTopic { name: TOPIC.into(), topic_id: id.topic_id, partitions: vec![id.partition] }];
                     fixture.bench.start_call(Access::Read, move |shard, now, _| {
                         let sender = FetchingConsumer { client_id: "client".into(), client_host: "/127.0.0.1".into() };
-                        shard.note_fetch(now, &GROUP.into(), &sender, &topics);
+                        shard.track_fetch(now, &GROUP.into(), &sender, &topics);
                     });
                     client.positions.insert(*id, committed);
                     self.unfetched.remove(id);

@@ -142,6 +142,7 @@ impl GroupShard {
             return Err(ErrorCode::InvalidRequest);
         }
         let SharePartitionKey { group_id, partition } = &load.key;
+        // A load that will fail anyway does not wait for a mirror to copy the start offset.
         let is_startable = match self.modern::<ShareGroup>(group_id) {
             Ok(group) => load.initial.is_some() || group.state.offset(*partition).is_some(),
             Err(_) => load.initial.is_some() && load.create_group && !self.groups.contains(group_id),

@@ -179,6 +179,7 @@ impl DeliveryState {
             return Err(ErrorCode::FencedStateEpoch.into());
         }
         let StoredPartition { head, pages } = &self.partitions[&partition];
+        // A retry of a write that is already applied succeeds without a change.
         if write.sequence <= head.sequence && !mutation!(ReplayOldShareWrite) {
             return Ok(());
         }
@@ -254,7 +255,8 @@ impl DeliveryState {
         }
     }
 
-    /// Applies a mirror's adoptions and truncations, which fence the partitions' leaders.
+    /// Applies a mirror's truncations and adoptions (it starts to copy into an existing partition).
+    /// Both drop the fencing token, so the partitions' leaders must load again.
     pub fn adjust(&mut self, cx: &mut GroupContext<'_>, changes: &BTreeMap<TopicIdPartition, LogChange>) {
         let affected = self.partitions.iter().filter_map(|(key, stored)| Some((*key, stored.head, changes.get(key)?)));
         for (partition, head, change) in affected.collect::<Vec<_>>() {
@@ -329,6 +331,7 @@ impl DeliveryState {
     /// Whether the leader must stop adding records, before its writes would be refused.
     pub fn is_nearly_full(&self, image: &MetadataImage, partition: TopicIdPartition) -> bool {
         let encoded_bytes = self.partitions.get(&partition).map_or(0, |stored| stored.pages.totals().encoded_bytes);
+        // The margins leave room for the writes that finish the records already taken.
         self.event_bytes(image) >= DELIVERY_BYTES_MAX / 5 * 4 || encoded_bytes >= LOAD_BYTES_MAX / 4 * 3
     }
 

@@ -1,4 +1,5 @@
-//! The bytes on disk and between nodes. They were derived by hand from the documented formats.
+//! The bytes of share-partition state, on disk and between nodes. They were derived by hand from
+//! the documented formats.
 
 use super::*;
 use crate::group::modern::LoadedRecords;

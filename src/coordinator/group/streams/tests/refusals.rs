@@ -1,4 +1,5 @@
-//! Bad requests and limits. Each refusal must leave the log and the group unchanged.
+//! Bad requests and limits of streams groups. Each refusal must leave the log and the group
+//! unchanged.
 
 use super::super::topology::SUBTOPOLOGIES_MAX;
 use super::*;
