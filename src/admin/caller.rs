@@ -367,6 +367,7 @@ impl Callers {
         self.authenticator.as_ref()
     }
 
+    /// Whether this node has not even applied the cluster's first record, its formation.
     pub(crate) fn lacks_metadata(&self) -> bool {
         self.view.image().cluster.formation().is_none()
     }

@@ -2,9 +2,9 @@
 //! large responses until the client has read them.
 //!
 //! A request that finds no free memory gets 503 before it has changed anything (a stream of records
-//! ends there), because a slow client could keep it waiting. Only a receive that has locked records
-//! waits. Small bodies are not counted, since connections are bounded, so probes, an operator's
-//! commands and the node's own metrics always pass.
+//! ends there), because a slow client could keep it waiting. Only a share group's receive that has
+//! locked records waits. Small bodies are not counted, since connections are bounded, so probes, an
+//! operator's commands and the node's own metrics always pass.
 //!
 //! One client holds at most three quarters of the memory. A larger request counts as that much, so
 //! only one runs at a time, and other clients keep the last quarter.
@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Bodies up to this size are not counted.
-const SMALL: usize = 32 << 10;
+const UNCOUNTED_BYTES_MAX: usize = 32 << 10;
 /// Bytes of memory per byte of a body: the body, its parsed form, and the Kafka request built from
 /// it.
 pub const BODY_COST: usize = 3;
@@ -76,7 +76,7 @@ impl AsRef<[u8]> for ReservedBody {
 impl Memory {
     pub fn new(total: usize) -> Self {
         Self {
-            bodies: Pool::above(SMALL, "http", total),
+            bodies: Pool::above(UNCOUNTED_BYTES_MAX, "http", total),
             fetches: Pool::new("http", total),
             clients: Arc::default(),
             sources: Arc::default(),
@@ -90,7 +90,8 @@ impl Memory {
 
     /// Like [`Self::hold`], within the share of `client`. A request must use only one at a time.
     pub fn hold_for(&self, client: ClientKey) -> Reservation {
-        let pool = self.clients.get_or(client, || Pool::above(SMALL, "http", self.bodies.total() / 4 * 3));
+        let pool =
+            self.clients.get_or(client, || Pool::above(UNCOUNTED_BYTES_MAX, "http", self.bodies.total() / 4 * 3));
         Reservation { bytes: self.bodies.nothing(), share: Some((pool.nothing(), pool)) }
     }
 
@@ -196,8 +197,11 @@ pub async fn charge_response(
     let is_read_only =
         request.method() == Method::GET && request.uri().path_and_query().is_none_or(|all| all != "/metrics");
     let (head, mut body) = next.run(request).await.into_parts();
-    if let Some(bytes) =
-        body.size_hint().exact().map(|bytes| bytes as usize).filter(|bytes| is_read_only && *bytes > SMALL)
+    if let Some(bytes) = body
+        .size_hint()
+        .exact()
+        .map(|bytes| bytes as usize)
+        .filter(|bytes| is_read_only && *bytes > UNCOUNTED_BYTES_MAX)
     {
         let mut held = memory.hold_for((&caller).into());
         held.grow_to(bytes)?;
@@ -213,26 +217,30 @@ mod tests {
 
     #[test]
     fn one_client_leaves_a_quarter_to_the_others() {
-        let memory = Memory::new(16 * SMALL);
+        let memory = Memory::new(16 * UNCOUNTED_BYTES_MAX);
         let hold = |host: u8| memory.hold_for(ClientKey(Principal::anonymous(), [10, 0, 0, host].into()));
         let mut greedy = hold(1);
         greedy.grow_to(usize::MAX).unwrap();
-        let unread = greedy.into_body(vec![0; 12 * SMALL]);
-        assert!(hold(1).grow_to(2 * SMALL).is_err() && hold(1).grow_to(SMALL).is_ok());
+        let unread = greedy.into_body(vec![0; 12 * UNCOUNTED_BYTES_MAX]);
+        assert!(hold(1).grow_to(2 * UNCOUNTED_BYTES_MAX).is_err() && hold(1).grow_to(UNCOUNTED_BYTES_MAX).is_ok());
         let mut refused = hold(2);
-        assert!(refused.grow_to(12 * SMALL).is_err() && hold(2).grow_to(4 * SMALL).is_ok());
+        assert!(refused.grow_to(12 * UNCOUNTED_BYTES_MAX).is_err() && hold(2).grow_to(4 * UNCOUNTED_BYTES_MAX).is_ok());
         drop(unread);
         assert_eq!(memory.bodies.in_use(), 0);
-        assert!(hold(1).grow_to(12 * SMALL).is_ok());
+        assert!(hold(1).grow_to(12 * UNCOUNTED_BYTES_MAX).is_ok());
     }
 
     #[test]
     fn what_is_large_is_refused_while_others_have_it_all_and_what_is_small_never() {
-        let memory = Memory::new(10 * SMALL);
-        let mut one = memory.take(4 * SMALL).unwrap();
-        one.grow_to(7 * SMALL).unwrap();
-        let other = memory.take(3 * SMALL).unwrap();
-        assert!(memory.take(SMALL + 1).is_err() && one.grow_to(8 * SMALL).is_err() && memory.take(SMALL).is_ok());
+        let memory = Memory::new(10 * UNCOUNTED_BYTES_MAX);
+        let mut one = memory.take(4 * UNCOUNTED_BYTES_MAX).unwrap();
+        one.grow_to(7 * UNCOUNTED_BYTES_MAX).unwrap();
+        let other = memory.take(3 * UNCOUNTED_BYTES_MAX).unwrap();
+        assert!(
+            memory.take(UNCOUNTED_BYTES_MAX + 1).is_err()
+                && one.grow_to(8 * UNCOUNTED_BYTES_MAX).is_err()
+                && memory.take(UNCOUNTED_BYTES_MAX).is_ok()
+        );
         drop(other);
         one.grow_to(usize::MAX).unwrap();
         one.grow_to(usize::MAX).unwrap();

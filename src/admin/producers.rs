@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// An idle producer is discarded after this time, well before brokers expire its state.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 /// The maximum number of idle producers of one principal.
-const KEPT_MAX: usize = 64;
+const IDLE_PRODUCERS_MAX: usize = 64;
 /// A producer that has written to more partitions is not reused.
 const PARTITIONS_MAX: usize = 10_000;
 
@@ -81,9 +81,9 @@ impl Producers {
     }
 
     fn give_back(&self, producer: Producer) {
-        let mut kept = self.idle.lock();
-        if producer.is_valid && producer.next.len() <= PARTITIONS_MAX && kept.len() < KEPT_MAX {
-            kept.push(Producer { last_used: Instant::now(), ..producer });
+        let mut idle = self.idle.lock();
+        if producer.is_valid && producer.next.len() <= PARTITIONS_MAX && idle.len() < IDLE_PRODUCERS_MAX {
+            idle.push(Producer { last_used: Instant::now(), ..producer });
         }
     }
 }

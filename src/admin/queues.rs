@@ -1,4 +1,4 @@
-//! Collects the delivery state of a share group from the partition leaders.
+//! Collects the delivery state of a share group (a *queue*) from the partition leaders.
 
 use super::record_reader::RecordReader;
 use super::{Caller, Problem, named};
@@ -61,8 +61,8 @@ pub fn unread(report: &PartitionReport) -> i64 {
     (report.log_end - report.inspection.end_offset).max(0)
 }
 
-/// The dead letters that await a redrive. `None` if the queue has no dead-letter topic, if they are
-/// unknown, or if the caller may not describe that topic.
+/// The dead letters that await a redrive, which sends them back for delivery. `None` if the queue
+/// has no dead-letter topic, if they are unknown, or if the caller may not describe that topic.
 pub async fn pending_dead_letters(caller: &Caller, group: &str) -> Option<i64> {
     let image = caller.image();
     dead_letter_topic(&image, group).filter(|topic| caller.may(Action::topic(AclOperation::Describe, topic)))?;

@@ -41,7 +41,7 @@ pub const SHOWN_COST: usize = 4;
 /// Stored bytes per fetch of a [`RecordReader`], whose callers often want a single record.
 const READER_FETCH_BYTES: i32 = 128 << 10;
 /// How long a silent leader holds the memory of a fetch.
-const RESERVED_FOR: Duration = Duration::from_millis(500);
+const SILENT_LEADER_RESERVATION: Duration = Duration::from_millis(500);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// [`PlainBatches`] end with the batch that exceeds this size.
 const PLAIN_BYTES_MAX: usize = 4 << 20;
@@ -110,7 +110,7 @@ async fn fetch_within_memory(
         leader.await_quota().await?;
         let Some(mut memory) = api.memory.for_fetch(expected).await else { return Ok(None) };
         let mut response = pin!(leader.send(request, NAMED_TOPICS_VERSION_MAX));
-        let response = match timeout(RESERVED_FOR, &mut response).await {
+        let response = match timeout(SILENT_LEADER_RESERVATION, &mut response).await {
             Ok(response) => response?,
             Err(_) => {
                 memory.keep(0);
@@ -127,7 +127,8 @@ async fn fetch_within_memory(
             return Ok(Some((data, memory)));
         }
         if needed <= expected {
-            // The response was late, and another one might be too. The turn bounds what waits here.
+            // The response came after its memory was released, and a new fetch might be as late. So
+            // wait for the memory; `_turn` bounds the responses that wait here.
             return Ok(api.memory.for_fetch(needed).await.map(|memory| (data, memory)));
         }
         // The batch was written under a higher `max.message.bytes`.

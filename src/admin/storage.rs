@@ -82,14 +82,14 @@ fn reported(broker: NodeId, results: Vec<DescribeLogDirsResult>) -> StorageView 
                 is_future: replica.is_future_key,
             }));
         }
-        let here = &view.replicas[before..];
+        let in_directory = &view.replicas[before..];
         view.directories.push(DataDirectory {
             broker_id: broker.0,
             path: Some(result.log_dir.to_string()),
             total_bytes: known(result.total_bytes),
             usable_bytes: known(result.usable_bytes),
-            replicas: here.len(),
-            replica_bytes: here.iter().fold(0, |sum: i64, replica| sum.saturating_add(replica.size_bytes)),
+            replicas: in_directory.len(),
+            replica_bytes: in_directory.iter().fold(0, |sum: i64, replica| sum.saturating_add(replica.size_bytes)),
             error: check(result.error_code, None).err().map(|error| error.to_string()),
         });
     }

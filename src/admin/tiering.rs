@@ -1,5 +1,6 @@
 //! `/admin/v1/tiering`: the status of tiered storage, restore points, the bucket's owner and topic
-//! restores. Any node with a bucket serves them.
+//! restores. Any node with a bucket serves them. A *restore point* is a copy of the cluster's
+//! metadata in the bucket, which refers to the uploaded records.
 
 use crate::extract::{JsonBody, NoQuery, Query};
 use crate::routing::routes;
@@ -126,7 +127,7 @@ async fn restore_topic(
     _: NoQuery,
     JsonBody(request): JsonBody<RestoreTopic>,
 ) -> Result<Json<RestoredTopic>, Problem> {
-    // Any wildcard ACL opens the topic under another name.
+    // Under another name, any wildcard ACL would make the schemas readable.
     if request.topic == SCHEMAS_TOPIC && request.new_name.as_deref().is_some_and(|name| name != SCHEMAS_TOPIC) {
         caller.authorize(Action::topic(Read, SCHEMAS_TOPIC))?;
     }

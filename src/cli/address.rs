@@ -125,6 +125,7 @@ impl DiscoveryFlags {
     fn resolve(flags: AdminFlags, matches: &ArgMatches) -> Self {
         let properties = flags.config.command_config.unwrap_or_default();
         let is_other_cluster = properties.bootstrap.is_some() && properties.bootstrap != flags.bootstrap;
+        // `ROOKERY_BOOTSTRAP` is ignored if an admin URL or an explicit file selects the cluster.
         let variable_yields = std::env::var_os(super::HTTP_VARIABLE).is_some()
             || (is_flag(matches, "command_config") && properties.names_cluster())
             || (properties.http_url.is_some() && !is_other_cluster);

@@ -153,6 +153,7 @@ fn verify_files(directory: &Path, secret_files: &[PathBuf]) -> Result<VerifiedAu
     Ok(VerifiedAuditLog { node, first_sequence, last_sequence, anchored_sequence: None, problems })
 }
 
+/// The result for one log. Its anchor is the last entry that the cluster's metadata knows.
 fn describe(log: &VerifiedAuditLog) -> String {
     let node = log.node.map_or("unknown node".to_owned(), |node| format!("node {node}"));
     if !log.problems.is_empty() {

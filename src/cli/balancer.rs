@@ -99,7 +99,7 @@ pub fn run(arguments: &BalancerArguments) -> Result<()> {
             parameters.retain(|(_, list)| !list.is_empty());
             let plan = http.get_within::<BalancerPlan>(&format!("{PATH}/plan"), &parameters, CHANGE_MAX)?;
             if let Some(file) = save {
-                // A plan names topics.
+                // The file is private, because a plan names topics.
                 File::options()
                     .write(true)
                     .create(true)

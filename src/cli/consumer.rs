@@ -256,6 +256,7 @@ impl Consumer {
     /// Fetches from one broker and starts the write, even if some partitions fail.
     async fn poll(&mut self, leader: i32, in_group: bool) -> Result<()> {
         let response = match self.fetch(leader).await {
+            // The broker's Fetch version has no field for the epoch, so the next fetch omits it.
             Err(ClientError::Invalid(_)) if self.sends_epochs => {
                 self.sends_epochs = false;
                 return Ok(());

@@ -146,8 +146,8 @@ impl HttpPort {
         };
         // On another machine, the password would go to an unrelated process.
         if self.exposes_login {
-            let is_here = UdpSocket::bind((self.broker_host.as_str(), 0)).is_ok();
-            ensure!(is_here, "broker {id} serves HTTP only at {listener}{hint}");
+            let is_broker_on_this_host = UdpSocket::bind((self.broker_host.as_str(), 0)).is_ok();
+            ensure!(is_broker_on_this_host, "broker {id} serves HTTP only at {listener}{hint}");
         }
         let problem = match http.get::<ClusterStatus>("/admin/v1/cluster").map(|status| status.body.view) {
             Ok(view) if view.node_id == *id && view.cluster_id.as_deref() == self.cluster_id.as_deref() => {

@@ -230,11 +230,11 @@ fn open_files(most: Option<u64>) -> Finding {
 
 fn free_space(data: &Path) -> Finding {
     let what = "disk space".to_owned();
-    let there = existing(data);
-    let space = match FileSystemSpace::of(there) {
+    let directory = existing(data);
+    let space = match FileSystemSpace::of(directory) {
         Ok(space) => space,
         Err(error) => {
-            return Finding { what, verdict: Verdict::Failed, found: format!("{}: {error}", there.display()) };
+            return Finding { what, verdict: Verdict::Failed, found: format!("{}: {error}", directory.display()) };
         }
     };
     let gib = |bytes: u64| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30));
@@ -331,7 +331,7 @@ fn query_clocks(http: &HttpAddress, view: &ClusterView) -> Vec<(HttpAddress, i64
 }
 
 fn clocks(ahead_ms: &[(HttpAddress, i64)]) -> Finding {
-    let (right, wrong): (Vec<_>, Vec<_>) =
+    let (in_sync, wrong): (Vec<_>, Vec<_>) =
         ahead_ms.iter().partition(|(_, ahead_ms)| ahead_ms.unsigned_abs() <= CLOCK_AHEAD_MS_MAX);
     let describe = |(node, ahead_ms): &(HttpAddress, i64)| {
         let way = if *ahead_ms > 0 { "ahead" } else { "behind" };
@@ -345,9 +345,9 @@ fn clocks(ahead_ms: &[(HttpAddress, i64)]) -> Finding {
                 format!("{wrong}: record timestamps and retention depend on these clocks; synchronize them with NTP"),
             )
         }
-        () if right.is_empty() => (Verdict::Ok, "not compared: no node reported its time".to_owned()),
+        () if in_sync.is_empty() => (Verdict::Ok, "not compared: no node reported its time".to_owned()),
         () => {
-            let nodes = right.into_iter().map(|(node, _)| node.to_string()).collect::<Vec<_>>().join(", ");
+            let nodes = in_sync.into_iter().map(|(node, _)| node.to_string()).collect::<Vec<_>>().join(", ");
             (Verdict::Ok, format!("in sync with {nodes}"))
         }
     };
@@ -377,11 +377,13 @@ fn pending_upgrade(status: &UpgradeStatus) -> Option<Finding> {
 /// The checks that are possible against a node without `/admin/v1/health`.
 fn cluster(view: &ClusterView) -> Vec<Finding> {
     let voters = &view.quorum.voter_states;
-    let away = joined(voters.iter().filter(|voter| voter.state != "votes").map(|voter| voter.node_id), ", ");
+    let missing_voters = joined(voters.iter().filter(|voter| voter.state != "votes").map(|voter| voter.node_id), ", ");
     let (verdict, found) = match view.quorum.has_majority {
         _ if voters.is_empty() => (Verdict::Warning, "unknown to this node: point --http at a controller".to_owned()),
-        Some(false) => (Verdict::Failed, format!("no majority; start the missing voters: {away}")),
-        _ if !away.is_empty() => (Verdict::Warning, format!("majority available; missing voters: {away}")),
+        Some(false) => (Verdict::Failed, format!("no majority; start the missing voters: {missing_voters}")),
+        _ if !missing_voters.is_empty() => {
+            (Verdict::Warning, format!("majority available; missing voters: {missing_voters}"))
+        }
         _ => (Verdict::Ok, "all voters are up".to_owned()),
     };
     let voters = Finding { what: "voters".to_owned(), verdict, found };

@@ -157,6 +157,7 @@ async fn elect(
     Ok(())
 }
 
+/// Whether the partition needs this kind of election.
 fn needs(p: &Partition, unclean: bool) -> bool {
     if unclean { p.leader_id < 0 } else { p.replica_nodes.first().is_some_and(|first| p.leader_id != *first) }
 }
@@ -165,16 +166,16 @@ fn what_may_be_lost(topic: &str, p: &Partition) -> String {
     let number = p.partition_index;
     let list = |ids: &[i32]| joined(ids, ", ");
     let holders: Vec<i32> = p.isr_nodes.iter().chain(p.eligible_leader_replicas.iter().flatten()).copied().collect();
-    let left: Vec<i32> = p.replica_nodes.iter().filter(|id| !p.offline_replicas.contains(id)).copied().collect();
+    let online: Vec<i32> = p.replica_nodes.iter().filter(|id| !p.offline_replicas.contains(id)).copied().collect();
     let lost = match holders.is_empty() {
         true => "no remaining replica is known to hold every acknowledged record".to_owned(),
         false => format!("only replicas {} hold every acknowledged record", list(&holders)),
     };
-    let then = match left.is_empty() {
+    let then = match online.is_empty() {
         true => "no replica is online to become leader".to_owned(),
         false => format!(
             "one of {} would become leader, and any records that it lacks would be lost permanently",
-            list(&left)
+            list(&online)
         ),
     };
     format!("{topic}-{number} has no leader: {lost}; {then}")

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// differs from the node's.
 pub const OPERATOR: NodeId = NodeId(i32::MAX);
 
-/// A pool that proves the cluster secret in `secret_file`, if there is one.
+/// A pool that authenticates with the cluster secret in `secret_file`, if there is one.
 pub fn operator_pool(secret_file: Option<&Path>) -> Result<PeerPool> {
     let secret = secret_file.map(ClusterSecret::load).transpose();
     pool_with_secret(secret.map_err(|why| WrongUsage(format!("--secret-file: {why}")))?)

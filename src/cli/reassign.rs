@@ -271,15 +271,15 @@ fn begin(http: &HttpAddress, request: Request, course: Course) -> Result<()> {
         let rate = DecimalBytes(rate);
         say(format_args!("the current throttle of {rate} per second applies: `rookery reassign throttle` changes it"));
     }
-    let all = moves.len();
-    if dry_run || (all == 0 && (no_wait || !always_waits)) {
+    let move_count = moves.len();
+    if dry_run || (move_count == 0 && (no_wait || !always_waits)) {
         return Ok(());
     }
     if !no_wait {
-        if all == 0 && throttle.is_some() {
+        if move_count == 0 && throttle.is_some() {
             say("--throttle has no effect on running reassignments: use `rookery reassign throttle`");
         }
-        wait(http, all, throttle.is_some()).inspect_err(|_| report_throttle())?;
+        wait(http, move_count, throttle.is_some()).inspect_err(|_| report_throttle())?;
         if always_waits && !post(true)?.moves.is_empty() {
             anyhow::bail!(
                 "some partitions lack the replication factor: they are new, or their reassignment was cancelled"
@@ -357,16 +357,16 @@ fn shown(moves: &[Move], none: &str) -> String {
     table.to_string()
 }
 
-/// Waits until all reassignments have finished, including those that other clients started. `all`
+/// Waits until all reassignments have finished, including those that other clients started. `total`
 /// is their initial number.
-fn wait(http: &HttpAddress, all: usize, is_throttled: bool) -> Result<()> {
-    let bar = progress(all as u64, "partitions moved".to_owned());
+fn wait(http: &HttpAddress, total: usize, is_throttled: bool) -> Result<()> {
+    let bar = progress(total as u64, "partitions moved".to_owned());
     let mut notices = StallNotices::new();
     loop {
         let moving = across_restarts(|| moving(http))?;
         notices.show(&bar, || waiting::stalls(&moving.moves));
         let left = moving.moves.len();
-        bar.set_position(all.saturating_sub(left) as u64);
+        bar.set_position(total.saturating_sub(left) as u64);
         bar.set_message(format!("partitions moved, {} to copy", BinaryBytes(to_copy(&moving.moves))));
         if left == 0 {
             break;

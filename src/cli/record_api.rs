@@ -16,7 +16,7 @@ use rookery_protocol::batch::{Record, RecordHeader};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// The fields that a line keeps from the API's record.
+/// The fields that a line of `--output jsonl` keeps from the API's record.
 const KEPT_FIELDS: [&str; 4] = ["groups", "receipt", "delivery_count", "lock_ms"];
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

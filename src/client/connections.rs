@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 /// How long a request waits before [`ClientConfig::silence`] reports its broker as slow.
-const SILENCE_MAX: Duration = Duration::from_millis(700);
+const SLOW_RESPONSE_AFTER: Duration = Duration::from_millis(700);
 
 /// Called with the address of a broker that is slow to respond.
 pub type Silence = Arc<dyn Fn(&str) + Send + Sync>;
@@ -248,7 +248,7 @@ impl Timer<'_> {
         let timed_out = |_| Err(ClientError::Interrupted(format!("{address} did not respond within {seconds} s")));
         let mut step = pin!(timeout(remaining(config.request_timeout), step));
         if let Some(report) = config.silence.as_ref().filter(|_| !self.is_reported) {
-            if let Ok(result) = timeout(remaining(SILENCE_MAX), &mut step).await {
+            if let Ok(result) = timeout(remaining(SLOW_RESPONSE_AFTER), &mut step).await {
                 return result.unwrap_or_else(timed_out);
             }
             self.is_reported = true;

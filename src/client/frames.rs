@@ -64,9 +64,9 @@ impl<S: AsyncRead + Unpin> Framed<S> {
         })
     }
 
-    fn take_frame(&mut self, whole: usize) -> Bytes {
+    fn take_frame(&mut self, prefixed_length: usize) -> Bytes {
         self.buffer.advance(PREFIX_BYTES);
-        let frame = self.buffer.split_to(whole - PREFIX_BYTES).freeze();
+        let frame = self.buffer.split_to(prefixed_length - PREFIX_BYTES).freeze();
         let Some(held) = self.held.take() else { return frame };
         // Otherwise the allocation would outlive its reservation.
         self.buffer = BytesMut::from(&self.buffer[..]);
@@ -77,16 +77,16 @@ impl<S: AsyncRead + Unpin> Framed<S> {
         loop {
             let mut missing = if self.memory.is_some() { PREFIX_BYTES } else { read_ahead };
             if let Some(prefix) = self.buffer.first_chunk() {
-                let whole = PREFIX_BYTES + body_length(*prefix)?;
+                let prefixed_length = PREFIX_BYTES + body_length(*prefix)?;
                 if let Some(FrameMemory::WhileRead(pool) | FrameMemory::UntilDropped(pool)) = &self.memory
                     && self.held.is_none()
                 {
-                    self.held = Some(pool.take(whole).await);
+                    self.held = Some(pool.take(prefixed_length).await);
                 }
-                if self.buffer.len() >= whole {
-                    return Ok(self.take_frame(whole));
+                if self.buffer.len() >= prefixed_length {
+                    return Ok(self.take_frame(prefixed_length));
                 }
-                missing = whole - self.buffer.len();
+                missing = prefixed_length - self.buffer.len();
             }
             // Reuses the memory of earlier frames if they have all been dropped.
             self.buffer.reserve(missing);

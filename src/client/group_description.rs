@@ -79,6 +79,7 @@ impl Connections {
                 if matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
                     || (checked.is_ok() && group.common.group_state == "Dead")
                 {
+                    // Not a group of this type, so the next type's API gets it.
                     ids.push(group.common.group_id);
                 } else {
                     found.push(checked.map(|()| group)?);

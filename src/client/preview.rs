@@ -20,6 +20,7 @@ impl Cluster {
         let mut unreached = Vec::new();
         for address in self.addresses() {
             match self.connections().tunnel(&address, &request).await {
+                // Another broker may offer previews, so this refusal counts only at the end.
                 Ok(response) if matches!(response.status, 403 | 404) => refused = content(&response).err(),
                 Ok(response) if response.status == 503 => unreached.extend(content(&response).err()),
                 Ok(response) => return content(&response),

@@ -86,6 +86,7 @@ fn resolve_references(mut entries: Vec<Entry>, jvm: &JvmProperties, is_needed: I
     let last_lines: BTreeMap<_, _> = entries.iter().map(|(line, name, _)| (name.clone(), *line)).collect();
     entries.retain(|(line, name, _)| last_lines[name] == *line);
     let mut declared = Settings::default();
+    // Moves the valid provider settings from `entries` into `declared`.
     entries.retain(|(_, name, value)| {
         !name.starts_with("config.providers") || declared.set(name, value, Source::Default).is_err()
     });

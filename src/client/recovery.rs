@@ -24,6 +24,7 @@ const IMAGE_BYTES_MAX: usize = 1 << 30;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MetadataState {
     pub offset: MetadataOffset,
+    /// Identifies one controller decision, and with it the whole log before it.
     pub stamp: Option<Stamp>,
     /// Where the last quorum recovery began.
     pub recovered_at: Option<MetadataOffset>,

@@ -48,6 +48,7 @@ impl SaslSession {
         }
         let began = Instant::now();
         let lifetime_ms = u64::try_from(self.authenticate(link).await?).ok().filter(|ms| *ms > 0);
+        // Re-authenticates after three quarters of the session's lifetime.
         self.due = lifetime_ms.and_then(|ms| began.checked_add(Duration::from_millis(ms / 4 * 3)));
         Ok(())
     }

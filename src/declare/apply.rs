@@ -1,6 +1,8 @@
 //! Sends the changes of a plan in batches: first as a dry run, then for real.
 //!
-//! A *mark* is the hash by which the cluster records that a set of files owns a resource.
+//! A *mark* is the hash by which the cluster records that a set of files owns a resource. A change
+//! *claims* the marks of what it creates, and *releases* those of what it deletes. A *round* is the
+//! batches whose claims are stored together.
 
 use crate::admin::{Admin, Method, batches, unless};
 use crate::change::{Action, Change, Phase, Refusal, Step};
@@ -88,6 +90,7 @@ pub async fn validate(admin: &mut impl Admin, changes: &[Change]) -> Result<Vec<
             if error.is_retriable() {
                 return Err(Error::cannot(format!("check the change of {}", change.title()))(error));
             }
+            // The dry run has judged the topic by rules that this plan replaces.
             if !(changes_rules && change.kind == "topic" && error.kafka() == Some(ErrorCode::PolicyViolation)) {
                 problems.push(change.refusal(error));
             }
@@ -105,17 +108,17 @@ impl Plan {
         while done < total {
             let outcomes = self.make_round(admin, done).await?;
             let mut failures = Vec::new();
-            let mut first = None;
+            let mut first_error = None;
             for (change, outcome) in self.changes[done..].iter().zip(outcomes) {
                 if let Err(error) = outcome {
                     failures.push(change.problem(&error));
-                    first.get_or_insert(error);
+                    first_error.get_or_insert(error);
                 } else {
                     done += 1;
                     on_change(change);
                 }
             }
-            if let Some(source) = first {
+            if let Some(source) = first_error {
                 if !source.is_retriable() {
                     // The failure matters more, and the next run corrects the marks.
                     let _ = self.ownership.save(admin).await;
@@ -160,8 +163,9 @@ impl Plan {
                     let base = Mark::with_id(Kind::TopicConfig, *id);
                     topic.configs.iter().for_each(|set| ownership.insert(base.config(ConfigKey::of(&set.name))));
                 }
-                // This makes retention wait for the queue. A topic with its name does so anyway,
-                // and must not be deleted with it: the files own that topic.
+                // Recording the topic as the queue's makes retention wait for the queue. A topic
+                // named like the queue waits anyway, and must not be deleted with the queue,
+                // because the files own it.
                 if let (Ok(_), Step::SetUpQueue { topic, .. }) = (&outcome, &change.step)
                     && let Some(&id) = created_topics.get(topic).filter(|_| *topic != change.name)
                 {
@@ -169,7 +173,7 @@ impl Plan {
                 }
                 let dropped = match &outcome {
                     Ok(_) => &change.releases[..],
-                    // The resource may exist.
+                    // The change may have been applied, so its marks stay.
                     Err(error) if error.is_retriable() => &[],
                     Err(_) => &change.claims[..],
                 };
@@ -194,14 +198,15 @@ async fn send<A: Admin>(admin: &mut A, batch: &[Change], is_dry: bool, warnings:
     }
     let mut outcomes: Vec<Outcome> = vec![Ok(None); batch.len()];
     let mut may_be_applied = vec![false; batch.len()];
-    let mut open: Vec<usize> = (0..batch.len()).collect();
+    let mut pending: Vec<usize> = (0..batch.len()).collect();
     let mut retries = admin.retries();
     loop {
-        let changes: Vec<&Change> = open.iter().map(|index| &batch[*index]).collect();
-        let results = attempt(admin, &changes, is_dry).await.unwrap_or_else(|error| vec![Err(error); open.len()]);
+        let changes: Vec<&Change> = pending.iter().map(|index| &batch[*index]).collect();
+        let results = attempt(admin, &changes, is_dry).await.unwrap_or_else(|error| vec![Err(error); pending.len()]);
         let mut results = results.into_iter();
-        for &index in &open {
+        for &index in &pending {
             let result = results.next().unwrap_or_else(|| Err(ClientError::omitted("a change")));
+            // The topic is gone already, or an earlier attempt has created or grown it.
             outcomes[index] = match result.as_ref().err().and_then(ClientError::kafka) {
                 Some(ErrorCode::UnknownTopicId) if batch[index].action == Action::Delete => Ok(None),
                 Some(ErrorCode::TopicAlreadyExists | ErrorCode::InvalidPartitions) if may_be_applied[index] => Ok(None),
@@ -210,17 +215,17 @@ async fn send<A: Admin>(admin: &mut A, batch: &[Change], is_dry: bool, warnings:
             let error = outcomes[index].as_ref().err();
             may_be_applied[index] |= !is_dry && error.is_some_and(|error| !Repeat::IfNotApplied.allows(error, false));
         }
-        let before = open.len();
+        let pending_before = pending.len();
         // The cluster's default number of partitions can make a batch too large for one request.
-        let has_progressed = open.iter().any(|index| outcomes[*index].is_ok());
-        let is_open =
+        let has_progressed = pending.iter().any(|index| outcomes[*index].is_ok());
+        let needs_retry =
             |error: &ClientError| error.is_retriable() || (has_progressed && error.to_string().contains(OVER_BUDGET));
-        open.retain(|index| outcomes[*index].as_ref().is_err_and(is_open));
+        pending.retain(|index| outcomes[*index].as_ref().is_err_and(needs_retry));
         // Under a quota for mutations, each attempt gets a part of the batch through.
-        if open.len() < before {
+        if pending.len() < pending_before {
             retries = admin.retries();
         }
-        if open.is_empty() || !retries.back_off().await {
+        if pending.is_empty() || !retries.back_off().await {
             return outcomes;
         }
     }

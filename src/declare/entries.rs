@@ -1,7 +1,8 @@
 //! Splits the files that a broker applies at startup into entries, and records the applied ones.
 //!
 //! An entry is a topic, queue or group with its configs, a user, or one membership, password,
-//! cluster config, ACL, quota or schema. Its mark is a hash of its name and content. A topic of
+//! cluster config, ACL, quota or schema. Its *mark* is a hash of its name and content. A *past*
+//! mark is that of an entry which has since been replaced or removed. A topic of
 //! `KAFKA_CREATE_TOPICS` has another mark than the same one in a file.
 //!
 //! The marks of passwords would let a reader test guesses, so they are in a config that no request
@@ -38,19 +39,19 @@ pub fn member(user: &str, group: &str) -> Mark {
 /// stored: after a change to one, every cluster applies those entries again.
 pub fn retain(declared: &mut Declarations, topic_kind: &str, keep: impl Fn(Mark, &Key) -> bool) -> Entries {
     let mut kept = Entries::new();
-    let mut keeps_mark = |mark: Mark, key: Key| {
+    let mut record_if_kept = |mark: Mark, key: Key| {
         keep(mark, &key) && {
             kept.insert(mark, key);
             true
         }
     };
-    let mut keeps = |kind: &'static str, name: &str, content: Value| {
+    let mut keeps_entry = |kind: &'static str, name: &str, content: Value| {
         let hashed = match kind {
             "topic" => topic_kind,
             "subject" => "schema",
             other => other,
         };
-        keeps_mark(Mark::entry(hashed, name, &content.to_string()), (kind, name.to_owned()))
+        record_if_kept(Mark::entry(hashed, name, &content.to_string()), (kind, name.to_owned()))
     };
     let values = |configs: &Configs| json!(Vec::from_iter(configs.iter().map(|(name, set)| (name, &set.value))));
     let Declarations { topics, queues, configs, users, members, acls, quotas, schemas, .. } = declared;
@@ -68,31 +69,33 @@ pub fn retain(declared: &mut Declarations, topic_kind: &str, keep: impl Fn(Mark,
             OfTopic | Group => {
                 named.entry((resource.kind, resource.name.clone())).or_insert(json!([null, []]))[1] = values(set);
             }
-            _ => set.retain(|name, config| keeps("cluster", name, json!(config.value))),
+            _ => set.retain(|name, config| keeps_entry("cluster", name, json!(config.value))),
         }
     }
-    named.retain(|(kind, name), content| keeps(if *kind == Group { "group" } else { "topic" }, name, content.take()));
+    named.retain(|(kind, name), content| {
+        keeps_entry(if *kind == Group { "group" } else { "topic" }, name, content.take())
+    });
     topics.retain(|name, _| named.contains_key(&(OfTopic, name.clone())));
     queues.retain(|name, _| named.contains_key(&(Group, name.clone())));
     configs.retain(|resource, _| {
         !matches!(resource.kind, OfTopic | Group) || named.contains_key(&(resource.kind, resource.name.clone()))
     });
     users.retain(|name, password| {
-        keeps("user", name, json!([password.value.is_some(), members.get(name).map(|groups| &groups.value)]))
+        keeps_entry("user", name, json!([password.value.is_some(), members.get(name).map(|groups| &groups.value)]))
     });
-    acls.retain(|acl, _| keeps("acl", &acl_name(acl), json!(null)));
+    acls.retain(|acl, _| keeps_entry("acl", &acl_name(acl), json!(null)));
     quotas.retain(|entity, limits| {
         let limits = Vec::from_iter(limits.iter().map(|(name, limit)| (name, limit.value)));
-        keeps("quota", &entity_name(entity), json!(limits))
+        keeps_entry("quota", &entity_name(entity), json!(limits))
     });
     schemas.retain(|subject, schema| {
         let Schema { format, text, references, compatibility } = &schema.value;
         let references = Vec::from_iter(references.iter().map(|to| (&to.name, &to.subject, to.version)));
-        keeps("subject", subject, json!([format, text, references, compatibility]))
+        keeps_entry("subject", subject, json!([format, text, references, compatibility]))
     });
     members.retain(|name, groups| {
         let kept_groups =
-            groups.value.names().filter(|group| keeps_mark(member(name, group), ("member", name.clone())));
+            groups.value.names().filter(|group| record_if_kept(member(name, group), ("member", name.clone())));
         groups.value = UserGroups::stored(Vec::from_iter(kept_groups));
         !groups.value.is_empty() || users.contains_key(name)
     });
@@ -185,7 +188,7 @@ impl Record {
         }
     }
 
-    /// The entries with these names become past ones, unless they stay.
+    /// The entries with these names become past ones, except those that `stays` selects.
     pub fn retire(&mut self, names: &BTreeSet<Mark>, stays: impl Fn(Mark) -> bool) {
         let past = self.0.remove_if(|mark| mark.is(Kind::Entry) && names.contains(&mark.entry_name()) && !stays(mark));
         past.into_iter().for_each(|mark| self.0.insert(mark.with_kind(Kind::Past)));

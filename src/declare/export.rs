@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The keys of a document that hold resources, in the order of an export.
 pub const SECTIONS: [&str; 8] = ["cluster", "topics", "queues", "groups", "users", "acls", "quotas", "schemas"];
 /// These keys come first in YAML, and the others follow in the order of their names.
-const LEADING: [&str; 12] = [
+const LEADING_KEYS: [&str; 12] = [
     "name",
     "subject",
     "principal",
@@ -185,7 +185,8 @@ impl Export {
             if let Some(level) = level.map_err(Error::cannot(format!("read the config of subject {subject}")))? {
                 item["compatibility"] = level.into();
             }
-            // Versions have other numbers in another cluster, so the latest one goes without.
+            // Versions have other numbers in another cluster, so a reference to the latest one
+            // omits the number.
             let references = body.references.iter().map(|to| {
                 let mut reference = json!({ "name": to.name, "subject": to.subject });
                 if latest.get(&schemas::beside(subject, &to.subject)).and_then(|body| body.version) != Some(to.version)
@@ -293,7 +294,9 @@ fn write_entry(out: &mut String, key: &str, value: &Value, indent: usize) {
 
 fn write_fields(out: &mut String, fields: &Map<String, Value>, indent: usize) {
     let mut fields: Vec<_> = fields.iter().collect();
-    fields.sort_by_key(|(key, _)| (LEADING.iter().position(|first| first == key).unwrap_or(LEADING.len()), *key));
+    fields.sort_by_key(|(key, _)| {
+        (LEADING_KEYS.iter().position(|first| first == key).unwrap_or(LEADING_KEYS.len()), *key)
+    });
     for (index, (key, value)) in fields.into_iter().enumerate() {
         *out += &" ".repeat(if index == 0 { 0 } else { indent });
         write_entry(out, key, value, indent);

@@ -2,7 +2,7 @@
 //!
 //! An *owner* is the name under which a set of files is applied. The cluster records the resources
 //! that it *holds* as *marks*, which are hashes. To *prune* is to delete what is no longer
-//! declared.
+//! declared, and to *disown* is to keep it without an owner. *Drift* is what a prune would delete.
 //!
 //! # Invariants
 //!
@@ -23,8 +23,9 @@ use rookery_raft::image::config_def::APPLY_CREATED;
 use rookery_raft::record::ConfigResourceType;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+/// The most marks in one query for other owners.
 const QUERIED_MAX: usize = 50_000;
-const OF_CLUSTER: [Kind; 5] = [Kind::ClusterConfig, Kind::User, Kind::Member, Kind::Acl, Kind::Quota];
+const CLUSTER_WIDE_KINDS: [Kind; 5] = [Kind::ClusterConfig, Kind::User, Kind::Member, Kind::Acl, Kind::Quota];
 
 /// What the files say about a resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +64,7 @@ pub fn other_owners(
     sees_cluster: bool,
     may_describe: impl Fn(&str) -> bool,
 ) -> OwnerPreview {
-    let is_visible = |mark: &Mark| sees_cluster || !OF_CLUSTER.iter().any(|kind| mark.is(*kind));
+    let is_visible = |mark: &Mark| sees_cluster || !CLUSTER_WIDE_KINDS.iter().any(|kind| mark.is(*kind));
     let desired: HashSet<Mark> = marks::decode(&query.marks).into_iter().filter(is_visible).collect();
     let mut held = HashMap::<String, Vec<Mark>>::new();
     let mut groups = Vec::new();
@@ -94,6 +95,7 @@ impl Planner<'_> {
         self.query_holders(admin, held, groups).await
     }
 
+    /// Finds the other owners of those `marks` that this owner does not hold.
     pub async fn find_holders(&mut self, admin: &mut impl Admin, mut marks: Vec<Mark>) -> Result<(), Error> {
         marks.retain(|mark| !self.ownership.has(*mark));
         let groups = false;
@@ -184,7 +186,8 @@ impl Planner<'_> {
                 self.disowned += 1;
                 return false;
             }
-            // Also without a prune, or two owners that dropped it would spare it for each other.
+            // The mark is dropped even without a prune. Otherwise two owners that no longer declare
+            // the resource would each spare it for the other.
             (Desired::No, _, Some(owner)) if self.purpose != Purpose::Additions => {
                 self.warnings.push(format!("{} stays, because owner {owner} declares it", what()));
                 return false;
@@ -201,6 +204,7 @@ impl Planner<'_> {
         self.holder(&[mark]).is_none() && self.removes(what)
     }
 
+    /// Whether this run prunes an undeclared resource. If it does not, records the drift.
     fn removes(&mut self, what: impl FnOnce() -> String) -> bool {
         if self.options.undeclared != Undeclared::Prune {
             self.drift.push(what());

@@ -48,7 +48,7 @@ pub async fn preview(
     others.retain(|(_, change)| !change.losses.is_empty());
     others.truncate(PreviewRequest::CHANGES_MAX);
     if counts && refusals.is_empty() && !others.is_empty() {
-        count(admin, &mut others).await;
+        add_amounts(admin, &mut others).await;
     }
     Ok(refusals)
 }
@@ -89,7 +89,7 @@ fn missing(change: &Change, cause: &str) -> ChangePreview {
 }
 
 /// Adds the amounts to the losses. Makes one attempt, because the losses are known without them.
-async fn count(admin: &mut impl Admin, lossy: &mut [(ProposedChange, &mut Change)]) {
+async fn add_amounts(admin: &mut impl Admin, lossy: &mut [(ProposedChange, &mut Change)]) {
     let brief = false;
     let request = request(lossy, brief);
     let Ok(response) = admin.preview(&request).await else { return };
@@ -105,6 +105,7 @@ fn request(batch: &[(ProposedChange, &mut Change)], brief: bool) -> PreviewReque
     PreviewRequest { changes, brief, ..Default::default() }
 }
 
+/// The change in the form of a preview request; `None` if it cannot lose data.
 fn proposed(change: &Change, has_topics: bool) -> Option<ProposedChange> {
     let proposed = match &change.step {
         Step::DeleteTopic(_) => return Some(ProposedChange::topic_deletion(&change.name)),

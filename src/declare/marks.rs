@@ -11,12 +11,13 @@ use uuid::Uuid;
 
 const KIND_SHIFT: u32 = 60;
 /// The bits of an entry's mark that depend on its content.
-const CONTENT: u64 = (1 << 24) - 1;
+const CONTENT_BITS: u64 = (1 << 24) - 1;
 
 /// The top four bits of a mark. The numbers are stored.
 #[derive(Clone, Copy)]
 pub enum Kind {
     Topic = 1,
+    /// A topic that is being created, marked by name because its id is not known yet.
     NewTopic = 2,
     TopicConfig = 3,
     Queue = 4,
@@ -29,7 +30,8 @@ pub enum Kind {
     Member = 11,
     /// A topic, queue or subject that the owner declares, but has not created.
     Adopted = 12,
-    /// An entry that a start has replaced or removed. The last three are only in `startup`.
+    /// An entry that a start has replaced or removed. Only `startup` uses this kind and the next
+    /// two.
     Past = 13,
     /// A version of a node's files.
     Version = 14,
@@ -71,12 +73,12 @@ impl Mark {
     /// The mark of an entry that a broker has applied at its start.
     pub fn entry(kind: &str, name: &str, content: &str) -> Self {
         let parts = [kind, name, content].map(str::as_bytes);
-        Self(Self::of(Kind::Entry, &parts[..2]).0 & !CONTENT | hash(&parts) & CONTENT)
+        Self(Self::of(Kind::Entry, &parts[..2]).0 & !CONTENT_BITS | hash(&parts) & CONTENT_BITS)
     }
 
     /// The same for all contents of an entry, and for its past ones.
     pub fn entry_name(self) -> Self {
-        Self(self.with_kind(Kind::Entry).0 & !CONTENT)
+        Self(self.with_kind(Kind::Entry).0 & !CONTENT_BITS)
     }
 
     pub fn version<'a>(entries: impl IntoIterator<Item = &'a Self>) -> Self {

@@ -47,12 +47,12 @@ impl Planner<'_> {
         let mut denied = None;
         for (name, groups) in &live {
             let is_paused = self.declared.paused_users.contains(name);
-            let left = Vec::from_iter(groups.names().filter(|group| {
+            let leaving = Vec::from_iter(groups.names().filter(|group| {
                 let is_declared = declared.get(name).is_some_and(|desired| desired.value.contains(group));
                 let what = || format!("member {name}: group {group}");
                 self.prunes(Mark::member(name, group), Desired::new(is_declared, is_paused), what)
             }));
-            if !left.is_empty() && denied.is_none() {
+            if !leaving.is_empty() && denied.is_none() {
                 let denies = state::acls(admin).await?.into_iter().flatten().filter(|acl| acl.permission == "DENY");
                 denied = Some(BTreeSet::from_iter(denies.map(|acl| acl.principal)));
             }
@@ -60,10 +60,11 @@ impl Planner<'_> {
                 let principal = format!("{}{group}", UserGroups::PREFIX);
                 denied.iter().any(|denied| denied.contains(&principal) || denied.contains(UserGroups::ANY))
             };
+            // Leaving a group that has a Deny widens access, so it is a change of its own.
             for lifts_deny in [false, true] {
-                let left = UserGroups::stored(left.iter().filter(|group| is_denied(group) == lifts_deny));
-                let change = Change::new(Action::Delete, "member", name, Step::LeaveGroups(left.clone()), None);
-                self.changes.extend(for_groups(Change { lifts_deny, ..change }, "leaves", &left));
+                let leaving = UserGroups::stored(leaving.iter().filter(|group| is_denied(group) == lifts_deny));
+                let change = Change::new(Action::Delete, "member", name, Step::LeaveGroups(leaving.clone()), None);
+                self.changes.extend(for_groups(Change { lifts_deny, ..change }, "leaves", &leaving));
             }
         }
         let adds = self.adds();

@@ -23,6 +23,7 @@ use std::rc::Rc;
 /// What an ACL counts against the limit on expanded bytes, beside its names.
 const ACL_BYTES: usize = 32;
 
+/// A value with the file and line that declare it.
 #[derive(Clone)]
 pub(crate) struct Located<T> {
     pub place: Place,
@@ -115,6 +116,7 @@ pub fn is_internal(topic: &str) -> bool {
 /// Topic configs of Kafka 3 that only concern the old record formats.
 const OBSOLETE_CONFIGS: [&str; 2] = ["message.format.version", "message.downconversion.enable"];
 
+/// The configs that files may set on this kind of resource.
 pub fn definitions(kind: ConfigResourceType) -> Vec<&'static ConfigDef> {
     let all: Vec<_> = match kind {
         ConfigResourceType::Topic => config_def::TOPIC_CONFIGS.iter().collect(),

@@ -68,6 +68,7 @@ impl Ownership {
         let mut loaded = Self { owner: owner.to_owned(), config, pages, ..Self::default() };
         for page in 0..PAGES {
             for mark in marks::decode(text(&group(owner, page)).unwrap_or_default()) {
+                // A mark on two pages stays on the first, and the next save rewrites the other.
                 if *loaded.page_of.entry(mark).or_insert(page) == page {
                     loaded.pages[page].insert(mark);
                 } else {

@@ -1,7 +1,8 @@
 //! Compares declarations with a cluster to make a plan. This file plans users, ACLs and quotas.
 //!
 //! An *owner* is the name under which a set of files is applied. The cluster records the resources
-//! that it *holds* as *marks*, which are hashes.
+//! that it *holds* as *marks*, which are hashes. To *prune* is to delete those that its files no
+//! longer declare.
 //!
 //! A kind of resource is read only if the files declare it or the owner holds it, so the caller
 //! needs no permission for the others.
@@ -37,8 +38,10 @@ pub struct Options {
     pub update_passwords: bool,
 }
 
+/// Who runs the plan, which limits the changes that it may have.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
+    /// `rookery apply`.
     Command,
     /// A starting broker applies some entries of its files.
     Additions,

@@ -42,11 +42,12 @@ pub const KEYS_MOVE: &str = "most keys now map to other partitions, so their old
 /// Topic configs that are no drift: protections, and what the cluster sets by itself.
 const NEVER_DRIFT: [&str; 5] = [DELETION_PROTECTION, HOLD_BYTES, HOLD_GROUPS, READ_ONLY, REMOTE_STORAGE_ENABLE];
 /// What the setup of a queue sets on its dead-letter topic.
-const OF_DEAD_LETTERS: [&str; 6] =
+const DEAD_LETTER_TOPIC_CONFIGS: [&str; 6] =
     [DEAD_LETTER_ENABLE, DURABILITY, "cleanup.policy", "max.message.bytes", "retention.bytes", "retention.ms"];
 /// The configs that a new queue gets by default. Pruning them would leave a plain share group,
 /// which discards its dead letters.
 pub const QUEUE_DEFAULTS: [&str; 4] = [OFFSET_RESET, DELAY_HEADER_ENABLE, READ_COMMITTED.0, DEAD_LETTER_TOPIC];
+/// The most topics in one request of `Planner::mirrored`.
 const PROBED_MAX: usize = 1000;
 static NO_CONFIGS: Configs = Configs::new();
 
@@ -69,7 +70,7 @@ fn is_override(name: &str, all: &[Described]) -> bool {
     let takes_dead_letters = all.iter().any(|it| it.name == DEAD_LETTER_ENABLE && it.value.as_deref() == Some("true"));
     // Throttles belong to the reassignment that has set them.
     let is_throttle = config_def::topic_config(name).is_some_and(|def| def.kind == ConfigType::ThrottledReplicas);
-    !(is_throttle || NEVER_DRIFT.contains(&name) || (takes_dead_letters && OF_DEAD_LETTERS.contains(&name)))
+    !(is_throttle || NEVER_DRIFT.contains(&name) || (takes_dead_letters && DEAD_LETTER_TOPIC_CONFIGS.contains(&name)))
 }
 
 /// How [`Planner::configure`] treats the configs that the files do not declare.
@@ -195,12 +196,13 @@ impl<'a> Planner<'a> {
         let keys =
             if self.ownership.has_any(Kind::TopicConfig) { config_keys(ConfigResourceType::Topic) } else { vec![] };
         let mut requested = Vec::new();
-        let mut whole = Vec::new();
-        let mut queried = Vec::new();
+        let mut fully_read = Vec::new();
+        let mut queried_marks = Vec::new();
         for (name, live) in metadata.topics.iter().filter(|(name, _)| !is_internal(name)) {
             let resource = ConfigResource::topic(name);
             let (created, base) = (Mark::with_id(Kind::Topic, live.id), Mark::with_id(Kind::TopicConfig, live.id));
             let is_named = declared.topics.contains_key(name) || declared.unmanaged.contains(name);
+            // An earlier run has created the topic, but has not recorded its id.
             if is_named && self.ownership.has(Mark::named(Kind::NewTopic, name)) {
                 self.ownership.insert(created);
                 let configs = self.configs_of(&resource).keys();
@@ -208,10 +210,10 @@ impl<'a> Planner<'a> {
             }
             let may_be_pruned = !is_named && self.ownership.has(created) && self.purpose == Purpose::Command;
             if may_be_pruned || self.is_own_topic(name, live) {
-                whole.push((resource.clone(), Vec::new()));
+                fully_read.push((resource.clone(), Vec::new()));
             }
             if declared.topics.get(name).is_some_and(|topic| size_conflict(topic.value, live).is_some()) {
-                queried.extend([created, created.adopted()]);
+                queried_marks.extend([created, created.adopted()]);
             }
             let names = self.config_names(&resource, base, &keys);
             if !names.is_empty() {
@@ -219,14 +221,14 @@ impl<'a> Planner<'a> {
             }
         }
         let mut configs = state::configs(admin, None, &requested).await?;
-        for (resource, own) in state::own_configs(admin, &whole).await? {
+        for (resource, own) in state::own_configs(admin, &fully_read).await? {
             let base = Mark::with_id(Kind::TopicConfig, metadata.topics[&resource.name].id);
             let known = configs.entry(resource).or_default();
             let more = Vec::from_iter(own.into_iter().filter(|own| known.iter().all(|known| known.name != own.name)));
-            queried.extend(more.iter().map(|config| base.config(ConfigKey::of(&config.name))));
+            queried_marks.extend(more.iter().map(|config| base.config(ConfigKey::of(&config.name))));
             known.extend(more);
         }
-        self.find_holders(admin, queried).await?;
+        self.find_holders(admin, queried_marks).await?;
 
         let mut differences = BTreeMap::new();
         for (name, live) in metadata.topics.iter().filter(|(name, _)| !is_internal(name)) {
@@ -476,8 +478,8 @@ impl<'a> Planner<'a> {
         {
             self.refuse("queue", name, &queue.place, why);
         }
-        if let Some(letters) = dead_letters.filter(|_| !changes_rules(&self.changes))
-            && let Some(why) = state::name_refusal(admin, &letters).await?
+        if let Some(dead_letter_topic) = dead_letters.filter(|_| !changes_rules(&self.changes))
+            && let Some(why) = state::name_refusal(admin, &dead_letter_topic).await?
         {
             self.refuse("queue", name, &queue.place, why);
         }

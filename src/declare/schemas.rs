@@ -17,6 +17,7 @@ use rookery_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The version in a reference that stands for the subject's latest one.
 const LATEST: i32 = -1;
 const PAGE_SUBJECTS: usize = 100;
 
@@ -89,6 +90,7 @@ fn referenced_first(mut waiting: BTreeMap<&str, Vec<String>>) -> Vec<&str> {
     }
 }
 
+/// The hash that records who owns a subject's compatibility level.
 fn level_mark(subject: &str) -> Mark {
     Mark::named(Kind::Subject, subject).config(ConfigKey::of("compatibility"))
 }
@@ -102,7 +104,7 @@ impl Planner<'_> {
         let live = latest(admin).await?;
         let mut pruned = BTreeMap::new();
         for (subject, body) in &live {
-            let (mark, of_level) = (Mark::named(Kind::Subject, subject), level_mark(subject));
+            let (mark, compatibility_mark) = (Mark::named(Kind::Subject, subject), level_mark(subject));
             let schema = declared.get(subject);
             if self.deletes(mark, &[], Desired::new(schema.is_some(), false), || format!("subject {subject}")) {
                 pruned
@@ -111,17 +113,19 @@ impl Planner<'_> {
             }
             let has_level = schema.is_some_and(|schema| schema.value.compatibility.is_some());
             let is_set = has_level
-                || (self.ownership.has(of_level)
+                || (self.ownership.has(compatibility_mark)
                     && level(admin, subject, false)
                         .await
                         .map_err(Error::cannot(format!("read subject {subject}")))?
                         .is_some());
             if is_set
-                && self.prunes(of_level, Desired::new(has_level, false), || format!("subject {subject}: compatibility"))
+                && self.prunes(compatibility_mark, Desired::new(has_level, false), || {
+                    format!("subject {subject}: compatibility")
+                })
             {
                 let change = Change::new(Action::Update, "subject", subject, Step::ResetCompatibility, None);
                 let details = vec!["compatibility -> default".to_owned()];
-                self.changes.push(Change { details, releases: vec![of_level], ..change });
+                self.changes.push(Change { details, releases: vec![compatibility_mark], ..change });
             }
         }
         for subject in referenced_first(pruned).into_iter().rev() {
@@ -166,7 +170,7 @@ impl Comparison<'_> {
         let mut body =
             SchemaBody { schema: text.clone(), schema_type: Some((*format).to_owned()), ..Default::default() };
         // The registry can neither find nor check a schema whose references it does not have yet.
-        let mut is_early = false;
+        let mut awaits_reference = false;
         for reference in references {
             let target = beside(subject, &reference.subject);
             let newest = self.live.get(&target).and_then(|body| body.version);
@@ -176,7 +180,7 @@ impl Comparison<'_> {
             if newest.is_none() && !is_changing {
                 return Err(ClientError::Invalid(format!("it refers to subject {target}, which does not exist")));
             }
-            is_early |= is_changing && (version == LATEST || Some(version) > newest);
+            awaits_reference |= is_changing && (version == LATEST || Some(version) > newest);
             body.references.push(SchemaReference {
                 name: reference.name.clone(),
                 subject: reference.subject.clone(),
@@ -187,7 +191,7 @@ impl Comparison<'_> {
         let newest = self.live.get(subject);
         let version = match newest {
             Some(newest) if newest.schema == body.schema && newest.references == body.references => newest.version,
-            Some(_) if !is_early => {
+            Some(_) if !awaits_reference => {
                 let found = find(admin, Method::Post(json!(body)), &path).await?;
                 found.map(parse::<SchemaBody>).transpose()?.and_then(|found| found.version)
             }
@@ -212,7 +216,7 @@ impl Comparison<'_> {
             self.changing.insert(subject.to_owned());
             details.extend(newest.map(|_| "a new version".to_owned()));
             let path = format!("/compatibility{path}/versions?verbose=true");
-            let checked = if is_early { None } else { find(admin, Method::Post(json!(body)), &path).await? };
+            let checked = if awaits_reference { None } else { find(admin, Method::Post(json!(body)), &path).await? };
             // The check uses the present level, so it says nothing about a new one.
             if let Some(checked) = checked.filter(|checked| checked["is_compatible"] == false && keeps_level) {
                 let reasons = checked["messages"].as_array().into_iter().flatten().filter_map(Value::as_str);

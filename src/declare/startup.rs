@@ -2,7 +2,8 @@
 //!
 //! The cluster records the [`entries`] that any start has applied. An entry is one item of those
 //! files, such as an ACL or a topic with its configs. Each node also has a record like that of an
-//! owner (a named set of files), of what its own files declared when it last started.
+//! owner (a named set of files), of what its own files declared when it last started. Both hold
+//! *marks*, which are hashes. A `Key` is the kind and the name of a resource.
 //!
 //! # Invariants
 //!
@@ -36,7 +37,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 const VARIABLE: &str = "KAFKA_CREATE_TOPICS";
-const OLDER: &str = "these files are older than the ones that the cluster has applied; to go back, use `rookery apply`";
+const FILES_ARE_OLDER: &str =
+    "these files are older than the ones that the cluster has applied; to go back, use `rookery apply`";
 
 pub struct Startup {
     /// The owner's name in this node's record.
@@ -154,8 +156,9 @@ impl Startup {
         let mut errors = Vec::new();
         for set in &*sets {
             attempt.begin(set, image).await?;
-            // One by one, because a plan sets them together. The rules must follow the topics.
-            let is_early = |key: &Key| key.0 == "cluster" && !key.1.starts_with(topic_rules::PREFIX);
+            // Cluster configs come first, and one by one: a plan would set them in one change,
+            // which is refused as a whole. The topic rules wait until the topics exist.
+            let is_early = |(kind, name): &Key| *kind == "cluster" && !name.starts_with(topic_rules::PREFIX);
             for config in attempt.record.missing(&set.entries).values().filter(|key| is_early(key)) {
                 errors.extend(attempt.add(set, |key| key == config).await.err());
             }
@@ -171,7 +174,7 @@ impl Startup {
 }
 
 impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
-    /// Records what needs no change.
+    /// Records the version of the files, and the entries that count as applied without any change.
     async fn begin(&mut self, set: &Set, image: &MetadataImage) -> Result<(), Error> {
         let Self { admin, record, passwords, .. } = self;
         record.reserve(record.missing(&set.entries).len())?;
@@ -193,7 +196,8 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
             None => {}
         }
         if let Some(passwords) = passwords {
-            // Below level 9 no password was recorded, and an operator may have changed it since.
+            // Below `metadata.version` 9 no password was recorded, and an operator may have changed
+            // it since.
             let users = set.entries.iter().filter(|(mark, key)| key.0 == "user" && record.has(**mark));
             let unknown = &BTreeSet::from_iter(users.map(|(mark, _)| mark.entry_name())) - &passwords.names();
             let is_unknown = |mark: &Mark| unknown.contains(&mark.entry_name());
@@ -234,7 +238,7 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
             "cluster" => past.iter().any(|key| key.0 == "cluster"),
             _ => past.contains(&change.key()),
         });
-        plan.refusals.extend(older.map(|change| change.refusal(OLDER)));
+        plan.refusals.extend(older.map(|change| change.refusal(FILES_ARE_OLDER)));
 
         let mut refused = BTreeSet::new();
         loop {
@@ -271,13 +275,13 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
         plan.refusals.retain(|(key, _)| plan.changes.iter().any(|change| change.key() == *key));
 
         // A Deny that returns to the files must be applied again, also if a command removed it.
-        let left = plan.ownership.remove_if(|mark| mark.is(Kind::Entry) && !set.entries.contains_key(&mark));
+        let dropped_entries = plan.ownership.remove_if(|mark| mark.is(Kind::Entry) && !set.entries.contains_key(&mark));
         let lifted = plan.changes.iter().filter(|change| change.lifts_deny).flat_map(entries::removed_by);
-        self.record.retire(&left.into_iter().map(Mark::entry_name).chain(lifted).collect(), |_| false);
+        self.record.retire(&dropped_entries.into_iter().map(Mark::entry_name).chain(lifted).collect(), |_| false);
         set.entries.iter().filter(|(_, key)| is_deny(key)).for_each(|(mark, _)| plan.ownership.insert(*mark));
         plan.ownership.remove_if(|mark| mark.is(Kind::Version));
 
-        let known = self.problems.len();
+        let problems_before = self.problems.len();
         let mut refused = BTreeSet::new();
         loop {
             let mut removed = BTreeSet::new();
@@ -293,7 +297,9 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
             }
         }
         // What the files declare but the cluster still lacks is marked by a later attempt.
-        if self.problems.len() == known && self.record.missing(&set.entries).values().all(|key| key.0 == "subject") {
+        if self.problems.len() == problems_before
+            && self.record.missing(&set.entries).values().all(|key| key.0 == "subject")
+        {
             plan.ownership.insert(version);
         }
         plan.ownership.save(self.admin).await
@@ -335,6 +341,8 @@ impl<A: Admin, F: FnMut(&Change)> Attempt<'_, A, F> {
         Ok(plan.changes.is_empty())
     }
 
+    /// Takes out of the plan the changes that are refused, lose data or lift a Deny, and those that
+    /// depend on them.
     fn drop_refused(&mut self, plan: &mut Plan, refused: &mut BTreeSet<Key>) {
         let mut refusals = std::mem::take(&mut plan.refusals);
         refusals.extend(plan.changes.iter().filter_map(loss));

@@ -122,9 +122,9 @@ pub async fn own_configs(
 pub fn is_own(resource: &ConfigResource, config: &DescribeConfigsResourceResult) -> bool {
     config.config_source
         == match resource.kind {
-            ConfigResourceType::Topic => 1,
-            ConfigResourceType::Group => 8,
-            _ => 3,
+            ConfigResourceType::Topic => 1, // DYNAMIC_TOPIC_CONFIG
+            ConfigResourceType::Group => 8, // DYNAMIC_GROUP_CONFIG
+            _ => 3,                         // DYNAMIC_DEFAULT_BROKER_CONFIG
         }
 }
 

@@ -12,7 +12,7 @@ use rookery_client::quotas::Entity;
 use rookery_raft::controller::security_control::{CLUSTER_RESOURCE_NAME, ENTITY_USER, QuotaKind};
 use std::path::{Component, Path};
 
-const GROUP: &str = "kafka.strimzi.io/";
+const API_GROUP: &str = "kafka.strimzi.io/";
 const KINDS: [&str; 2] = ["KafkaTopic", "KafkaUser"];
 const QUOTAS: [(&str, QuotaKind); 4] = [
     ("producerByteRate", QuotaKind::Produce),
@@ -23,7 +23,7 @@ const QUOTAS: [(&str, QuotaKind); 4] = [
 
 pub fn document(reader: &mut Reader, document: Field<'_>) -> Result<(), Problem> {
     let fields = document.entries()?;
-    let is_foreign = fields.get("apiVersion").is_some_and(|it| it.text().is_ok_and(|it| !it.starts_with(GROUP)));
+    let is_foreign = fields.get("apiVersion").is_some_and(|it| it.text().is_ok_and(|it| !it.starts_with(API_GROUP)));
     if is_foreign && fields.get("kind").is_none() {
         reader.found.warnings.push(format!("{}: skipped a document without a kind", fields.place));
         return Ok(());
@@ -44,7 +44,7 @@ pub fn document(reader: &mut Reader, document: Field<'_>) -> Result<(), Problem>
         return Ok(());
     }
     let version = fields.required("apiVersion")?;
-    if !version.text()?.starts_with(GROUP) {
+    if !version.text()?.starts_with(API_GROUP) {
         return Err(version.problem("expected kafka.strimzi.io/v1 or an earlier version"));
     }
     let metadata = fields.required("metadata")?.entries()?;
@@ -76,6 +76,7 @@ fn suspension(metadata: Fields<'_>, is_topic: bool) -> Result<Option<&'static st
     })
 }
 
+/// Records a suspended topic or user, so that it is neither changed nor pruned.
 fn leave_alone(
     reader: &mut Reader,
     metadata: Fields<'_>,

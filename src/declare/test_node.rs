@@ -1,4 +1,5 @@
-//! Fits the files of a production cluster to an ephemeral node.
+//! Fits the files of a production cluster to an ephemeral node: a single broker for tests, whose
+//! data is discarded. The files are those of `apply.files`, which declare topics, users and so on.
 
 use crate::model::Declarations;
 use rookery_raft::tiering::REMOTE_STORAGE_ENABLE;

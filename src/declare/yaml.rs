@@ -35,6 +35,7 @@ pub enum Value {
     List(Rc<[Node]>),
     /// In the file's order. The keys are distinct.
     Map(Rc<[(Rc<str>, Node)]>),
+    /// A mistake that is reported only if the value is read.
     Flawed(Rc<Problem>),
 }
 
@@ -45,11 +46,12 @@ struct Size {
 }
 
 /// A list or a mapping whose end has not been read yet.
-struct Open {
+struct OpenCollection {
     place: Place,
     anchor: usize,
     /// In a mapping, keys and values alternate.
     children: Vec<Node>,
+    /// The size of the file up to its start, from which an anchor's own size follows.
     before: Size,
     height: usize,
     is_tagged: bool,
@@ -59,7 +61,7 @@ struct Open {
 pub fn parse(file: &Arc<str>, text: &str) -> Result<(Vec<Node>, usize), Problem> {
     let at = |line| Place { file: file.clone(), line };
     let mut documents = Vec::new();
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<OpenCollection> = Vec::new();
     let mut anchors: HashMap<usize, (Value, Size, usize)> = HashMap::new();
     let mut total = Size::default();
     for next in Parser::new_from_str(text) {
@@ -85,7 +87,14 @@ pub fn parse(file: &Arc<str>, text: &str) -> Result<(Vec<Node>, usize), Problem>
                 if open.len() >= DEPTH_MAX {
                     return Err(too_deep(&place));
                 }
-                open.push(Open { place, anchor: anchor_id, children: Vec::new(), before, height: 1, is_tagged });
+                open.push(OpenCollection {
+                    place,
+                    anchor: anchor_id,
+                    children: Vec::new(),
+                    before,
+                    height: 1,
+                    is_tagged,
+                });
                 continue;
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {

@@ -36,6 +36,7 @@ impl Freshness {
         match self {
             Self::Any => Ok(false),
             _ if view.has_caught_up() => Ok(false),
+            // The cluster's first record, its formation, shows that this node has some metadata.
             Self::Stored if view.image().cluster.formation().is_some() => Ok(true),
             Self::Stored | Self::CaughtUp => Err(not_caught_up()),
         }

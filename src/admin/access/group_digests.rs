@@ -1,4 +1,4 @@
-//! Fits many groups into a session cookie.
+//! Fits many user groups, such as those that an OIDC token claims, into a session cookie.
 //!
 //! nginx refuses a response whose head exceeds 4 KiB, and 200 groups of Entra ID have 7 KiB of
 //! names. So the cookie holds a digest of each. A request gets the names back from the ACLs: any

@@ -54,7 +54,7 @@ pub struct Identity {
     listener: Arc<str>,
     /// False if the request passed only because its route is public.
     pub is_admitted: bool,
-    /// Limited only on a Kafka listener.
+    /// The tier of routes that it may call, which is limited only on a Kafka listener.
     pub reach: Reach,
     pub(super) method: LoginMethod,
     pub(super) expires_ms: Option<i64>,
@@ -243,6 +243,7 @@ impl Authenticator {
             }
         };
         connection.admitted.cancel();
+        // Every request carries credentials, so only a change of principal counts as a login.
         if connection.audited.lock().replace(identity.principal.clone()).as_ref() != Some(&identity.principal) {
             self.security.audit.login(identity.actor(), &identity.method.mechanism(), None);
         }

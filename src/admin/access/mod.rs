@@ -71,7 +71,8 @@ pub async fn control(State(callers): State<Arc<Callers>>, request: Request, next
     if callers.authenticator().is_some() {
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
-    // Its login deadline would otherwise end it in the middle of a later request.
+    // Closes a connection that has not logged in. Its login deadline would otherwise end it in the
+    // middle of a later request.
     if connection.is_some_and(|connection| !connection.admitted.is_cancelled()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }

@@ -1,7 +1,9 @@
 //! Decides which routes a client gets on a Kafka listener. Their ACLs apply too.
 //!
 //! An operator may rely on a closed HTTP port, above all on a cluster whose ACLs are not enforced.
-//! So a route that does more than Kafka's protocol needs a greater [`Reach`].
+//! So a route that does more than Kafka's protocol needs a greater [`Reach`]. That is the client's
+//! tier, one of `Kafka` (what Kafka's protocol offers), `Granted` (also diagnostics, where ACLs are
+//! enforced) and `Everything` (for administrators).
 
 use super::table::{Need, Rule};
 use crate::Problem;

@@ -203,6 +203,7 @@ async fn store(caller: Caller, user: String, until_ms: i64, ending: Ending) -> R
     let command = SecurityCommand::EndSessions { user, until_ms, with_tokens: ending == Ending::Revocation };
     match caller.controller()?.command(ControllerCommand::Security(command), TIMEOUT).await {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
+        // This `metadata.version` cannot store it, so a logout counts on this node only.
         Err(ChannelError::Refused(ControllerError::UnsupportedVersion(why))) => match ending {
             Ending::Logout if caller.view().has_caught_up() => Ok(StatusCode::NO_CONTENT),
             _ => Err(Problem::conflict(why)),

@@ -95,6 +95,7 @@ async fn verify_audit_logs(
 ) -> Result<Json<AuditVerification>, Problem> {
     let mut checks = Vec::new();
     for (node, log) in logs(&caller, query.node)? {
+        // The anchor is the last entry of that log that the metadata knows.
         let anchor = AuditAnchor::get(&caller.image(), node);
         let anchored = anchor.as_ref().map(|anchor| anchor.sequence);
         checks.push(async move { (node, log.verify(anchor).await.map(|report| verified_log(report, anchored))) });

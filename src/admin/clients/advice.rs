@@ -1,4 +1,5 @@
-//! Names the clients in trouble, with the repair, for the commands and the console.
+//! Names the clients in trouble, with the repair, for the commands and the console. A *finding* is
+//! a named problem that a broker has detected in a client's requests.
 //!
 //! For the writers that flood a topic it uses only the rates of that topic, which everyone who may
 //! describe it sees.
@@ -19,10 +20,10 @@ const NAMED_MAX: usize = 3;
 /// The worst writers if the rows are those of one topic, and the busiest client of each finding.
 pub fn advise(clients: &[ClientRow], is_of_one_topic: bool) -> Vec<ClientAdvice> {
     let mut advice = if is_of_one_topic { floods(clients) } else { Vec::new() };
-    let marked = Vec::from_iter(clients.iter().filter(|client| !client.findings.is_empty()));
+    let with_findings = Vec::from_iter(clients.iter().filter(|client| !client.findings.is_empty()));
     for code in Code::ALL.iter() {
         let entry = code.entry();
-        let affected = Vec::from_iter(marked.iter().filter(|client| client.findings.contains(entry.name)));
+        let affected = Vec::from_iter(with_findings.iter().filter(|client| client.findings.contains(entry.name)));
         let Some(client) = affected.iter().max_by(|a, b| a.bytes_in.total_cmp(&b.bytes_in)) else { continue };
         let is_unbatched = matches!(code, Code::ClientUnbatched);
         if is_unbatched && advice.iter().any(|it| it.user == client.user && it.client_id == client.client_id) {
@@ -86,6 +87,7 @@ fn name(client: &ClientRow) -> String {
 
 /// Suggests half of the client's rate. Each broker enforces a quota by itself.
 fn quota(client: &ClientRow) -> Option<SuggestedQuota> {
+    // Half of the rate on each broker, in KiB.
     let kib = (client.bytes_in / 2048.0 / client.brokers.len().max(1) as f64).max(1.0) as u64;
     let limit = format!("producer_byte_rate={kib}KiB");
     let ClientRow { user, client_id, .. } = client;

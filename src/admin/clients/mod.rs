@@ -117,10 +117,10 @@ async fn list_clients(
     let selection = ClientSelection { clients: members, ..off_runtime(move || select(&selecting, filter)).await?? };
     let omits_topics = selection.omits_topics;
     let is_of_one_topic = selection.topic.is_some();
-    let mut held = api.memory.hold_for((&caller).into());
-    let (reports, unreached) = rpc::list(&caller, rpc::running_brokers(&caller), selection, &mut held).await?;
+    let mut memory = api.memory.hold_for((&caller).into());
+    let (reports, unreached) = rpc::list(&caller, rpc::running_brokers(&caller), selection, &mut memory).await?;
     let paging = off_runtime(move || {
-        let _held = held;
+        let _memory = memory;
         let is_truncated = reports.iter().any(|report| report.is_truncated);
         let topic = reports.iter().filter_map(|report| report.topic).reduce(|a, b| TopicLastUse {
             written_ms: a.written_ms.max(b.written_ms),
@@ -128,6 +128,7 @@ async fn list_clients(
             known_since_ms: a.known_since_ms.max(b.known_since_ms),
         });
         let rows = reports.into_iter().flat_map(|report| report.clients);
+        // The search matches the user, the client id, the address and the software.
         let rows = ClientRow::merge(rows.filter(|row| row.key().0.into_iter().any(|name| query.matches(name))));
         let total = rows.len();
         let advice = advice::advise(&rows, is_of_one_topic);
@@ -146,8 +147,8 @@ async fn add_topics(api: &Api, caller: &Caller, rows: &mut [ClientRow]) -> Resul
     let brokers = BTreeSet::from_iter(rows.iter().flat_map(|row| row.brokers.iter().copied().map(NodeId)));
     let clients = by_client_id(Vec::from_iter(rows.iter().map(|row| (row.client_id.clone(), row.address.clone()))));
     let selection = ClientSelection { clients: Some(clients), ..ClientSelection::default() };
-    let mut held = api.memory.hold_for(caller.into());
-    let (reports, unreached) = rpc::list(caller, Vec::from_iter(brokers), selection, &mut held).await?;
+    let mut memory = api.memory.hold_for(caller.into());
+    let (reports, unreached) = rpc::list(caller, Vec::from_iter(brokers), selection, &mut memory).await?;
     let found = off_runtime(move || ClientRow::merge(reports.into_iter().flat_map(|report| report.clients))).await?;
     for row in rows {
         row.has_more_topics |= unreached.iter().any(|broker| row.brokers.contains(broker));

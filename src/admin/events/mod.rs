@@ -82,6 +82,7 @@ pub fn page(log: &EventsImage, query: &EventQuery) -> Result<EventPage, Problem>
         if found.len() == limit {
             next = found.last().map_or(end, |event| event.number);
         }
+        // The cursor never moves back, except from beyond the end of the log.
         next = next.max(after.min(end));
         found
     } else {

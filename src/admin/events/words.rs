@@ -14,8 +14,8 @@ use std::fmt::Write;
 const LISTED_MAX: usize = 4;
 
 /// Describes the event.
-pub fn what(happening: &EventDetail) -> String {
-    match happening {
+pub fn what(detail: &EventDetail) -> String {
+    match detail {
         EventDetail::ClusterFormed { cluster_id, voters } => {
             format!("cluster {cluster_id} formed by voters {}", set(&voters.listed))
         }
@@ -45,8 +45,8 @@ pub fn what(happening: &EventDetail) -> String {
             format!("added {}", list(topics, size))
         }
         EventDetail::TopicsDeleted(topics) => format!("deleted {}", list(topics, ToString::to_string)),
-        EventDetail::ConfigsChanged(changes) if happening.mirror().is_some() => {
-            let mirror = happening.mirror().unwrap_or_default();
+        EventDetail::ConfigsChanged(changes) if detail.mirror().is_some() => {
+            let mirror = detail.mirror().unwrap_or_default();
             escape(&format!("mirror {mirror}: {}", list(changes, mirror_change))).into_owned()
         }
         EventDetail::ConfigsChanged(configs) => list(configs, |config| escape(&config_change(config)).into_owned()),

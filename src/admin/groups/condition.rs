@@ -1,5 +1,6 @@
 //! Measures the groups on one page of the list: their lag in seconds, their troubles, and the dead
-//! letters of queues. That takes a few requests for each group, so it needs `measure`.
+//! letters of queues (share groups). That takes a few requests for each group, so it runs only with
+//! the query parameter `measure`.
 
 use crate::Caller;
 use crate::positions::group_history;

@@ -162,7 +162,8 @@ fn add_losses(rows: &mut [GroupPartition], history: &[PartitionHistory]) {
     }
 }
 
-/// Reads the last stable offsets after the high watermarks, so that a new record never looks held.
+/// Reads the last stable offsets after the high watermarks, so that a new record never looks held
+/// back by an open transaction.
 async fn add_held_back(caller: &Caller, rows: &mut [GroupPartition]) {
     let ids: Vec<_> = rows.iter().filter(|row| row.has_only_unreadable()).map(GroupPartition::id).collect();
     let stable = partial_offsets_under(caller.kafka(), ids.iter(), LATEST, IsolationLevel::ReadCommitted).await;

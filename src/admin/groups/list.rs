@@ -33,6 +33,7 @@ use utoipa::{IntoParams, ToSchema};
 
 /// Bytes of memory for one byte of a coordinator's response.
 const DECODED_COST: usize = 8;
+/// The most topics in a group's row.
 const TOPICS_SHOWN: usize = 10;
 
 /// Selects and sorts groups.
@@ -132,8 +133,9 @@ pub async fn list_group_summaries(
     caller.await_quota().await?;
     let mut memory = api.memory.hold();
     let sort = filter.sort.unwrap_or(GroupSort::Name);
-    let is_plain = sort == GroupSort::Name && topic.is_none() && filter.protocol.is_none() && filter.state.is_none();
-    let count = query.end().filter(|_| is_plain && caller.is_unrestricted());
+    let is_unfiltered_by_name =
+        sort == GroupSort::Name && topic.is_none() && filter.protocol.is_none() && filter.state.is_none();
+    let count = query.end().filter(|_| is_unfiltered_by_name && caller.is_unrestricted());
     let Shards { responses: shards, bytes, omitted } = read_shards(&caller, topic.clone(), count, &mut memory).await?;
     let kafka = caller.kafka().clone();
     let measuring = (filter.measure == Some(true)).then(|| caller.clone());

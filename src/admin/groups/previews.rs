@@ -1,4 +1,5 @@
-//! What the deletion of a group, a reset to given offsets or the purge of a queue would lose.
+//! What the deletion of a group, a reset to given offsets or the purge of a queue (a share group)
+//! would lose.
 
 use super::Group;
 use super::reset::{current_offsets, has_members, plan};

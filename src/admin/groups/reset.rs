@@ -169,6 +169,7 @@ pub(super) async fn plan(
         let input = logs.input(&id, current).map_err(|error| error.to_string());
         match input.and_then(|input| OffsetChange::new(&id, input, target, deliveries.get(&id))) {
             Ok(mut change) => {
+                // The bound is reported only for a running consumer group.
                 change.skipped_at_most.take_if(|_| members == 0 || group.is_share());
                 preview.changes.push(change);
             }
@@ -341,7 +342,8 @@ impl OffsetChange {
         let new_offset = input.limit(requested);
         let distance = input.distance_to(new_offset);
         let unfinished = deliveries.map_or(i64::MAX, |progress| progress.lag(new_offset));
-        // The offsets that it tracks include records that it has not delivered yet.
+        // The records from `new_offset` on that a share group has finished. The range that it
+        // tracks also has unfinished ones, so its lag is subtracted.
         let finished =
             deliveries.map_or(0, |progress| input.limit(progress.next) - new_offset - progress.lag(progress.next));
         Ok(Self {

@@ -1,4 +1,5 @@
-//! What a reset does besides moving offsets, and what can undo it.
+//! The side effects of an offset reset, and what can undo it. A *queue* is a share group, and a
+//! *redrive* sends its dead letters back for delivery.
 
 use super::Group;
 use crate::Caller;

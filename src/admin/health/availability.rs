@@ -1,4 +1,6 @@
 //! Health checks for current failures of the node, the voters, brokers and partitions.
+//!
+//! They read a `Scene`, which is this node's view of the cluster at the time of the request.
 
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::{HealthCheck, list};
@@ -28,6 +30,7 @@ pub fn voters(scene: &Scene, lagging: &[NodeId]) -> HealthCheck {
     let unreachable = in_state(VoterState::Unreachable);
     let without_vote = in_state(VoterState::NoVote);
     let lagging: Vec<NodeId> = voting.iter().copied().filter(|id| lagging.contains(id)).collect();
+    // The formation is the cluster's first metadata record.
     let is_formed = scene.image.cluster.formation().is_some();
     let (status, summary) = match () {
         () if !is_formed => (Unavailable, "this node has no cluster metadata yet"),
@@ -66,11 +69,11 @@ pub fn brokers(scene: &Scene) -> HealthCheck {
     let (up, down): (Vec<NodeId>, Vec<NodeId>) = all.iter().partition(|id| broker_troubles(scene, **id).is_empty());
     let serving = up.len();
     let is_drained = |id: &NodeId| scene.image.is_drained(*id);
-    let (retired, failed): (Vec<_>, Vec<_>) = down.into_iter().partition(|id| serving > 0 && is_drained(id));
+    let (drained_and_down, failed): (Vec<_>, Vec<_>) = down.into_iter().partition(|id| serving > 0 && is_drained(id));
     let Some(first) = failed.first() else {
         let mut found = format!("{serving} of {serving} in service");
         let idle: Vec<NodeId> = up.into_iter().filter(is_drained).collect();
-        for (ids, state, command) in [(idle, "running", "restore"), (retired, "down", "remove")] {
+        for (ids, state, command) in [(idle, "running", "restore"), (drained_and_down, "down", "remove")] {
             if let Some(first) = ids.first() {
                 found += &format!("; drained and {state}: {} (`rookery broker {command} {first}`)", list(&ids));
             }

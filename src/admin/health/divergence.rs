@@ -1,7 +1,8 @@
 //! Reports replicas that hold records which their leader lacks, and *saved tails*: files with the
 //! records that a follower has truncated.
 //!
-//! Saved tails do not fail the check, because most contain no acknowledged record.
+//! Such a replica *holds* its log, instead of truncating it, until an operator decides. Saved tails
+//! do not fail the check, because most contain no acknowledged record.
 
 use super::{HealthCheck, HealthStatus};
 use crate::stalls::ClusterStalls;

@@ -48,6 +48,7 @@ fn needing_controller(check: HealthCheck, scene: &Scene) -> HealthCheck {
 }
 
 fn assess(scene: &Scene, node: HealthCheck, partitions: HealthCheck, lagging_voters: &[NodeId]) -> ClusterHealth {
+    // The formation is the cluster's first metadata record.
     let is_formed = scene.image.cluster.formation().is_some();
     let mut voters = availability::voters(scene, lagging_voters);
     if is_formed && scene.has_lost_majority() {

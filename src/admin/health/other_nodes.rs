@@ -30,10 +30,10 @@ pub fn checks(stalls: &ClusterStalls, own_id: NodeId) -> Vec<HealthCheck> {
 fn summarize(name: &str, findings: &[&NodeFinding]) -> Option<HealthCheck> {
     // A setting that is wrong on every node must not hide the damage on one.
     let mut codes = BTreeSet::new();
-    let (first, repeated): (Vec<&NodeFinding>, Vec<&NodeFinding>) =
+    let (first_of_each_code, repeated): (Vec<&NodeFinding>, Vec<&NodeFinding>) =
         findings.iter().partition(|finding| codes.insert(&finding.code));
-    let count = first.len().clamp(QUOTED_MIN, QUOTED_MAX);
-    let quoted: Vec<_> = first.into_iter().chain(repeated).take(count).collect();
+    let count = first_of_each_code.len().clamp(QUOTED_MIN, QUOTED_MAX);
+    let quoted: Vec<_> = first_of_each_code.into_iter().chain(repeated).take(count).collect();
     let mut found: Vec<_> =
         quoted.iter().map(|finding| format!("on node {}, {}", finding.node_id, finding.cause)).collect();
     let others = findings.len() - quoted.len();

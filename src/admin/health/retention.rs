@@ -16,11 +16,12 @@ pub fn check(image: &MetadataImage) -> Option<HealthCheck> {
 /// How the brokers' values of the config `name` differ, and the repair.
 fn difference(image: &MetadataImage, name: &str) -> Option<(String, String)> {
     let limits = || retention_defaults::limits(image, name);
-    let (holder, longest) = limits().max_by_key(|(_, limit)| *limit)?;
+    let (longest_broker, longest) = limits().max_by_key(|(_, limit)| *limit)?;
     let shorter: Vec<_> = limits().filter(|(_, limit)| *limit < longest).map(|(id, _)| id).collect();
+    // An unlimited retention is shown as Kafka's -1.
     let value = i64::try_from(longest).unwrap_or(-1);
     let found = format!(
-        "brokers differ in {name}, so the longest applies: {value} of broker {holder} (shorter on: {})",
+        "brokers differ in {name}, so the longest applies: {value} of broker {longest_broker} (shorter on: {})",
         list(&shorter)
     );
     let set = shell::command("rookery config set broker all {}={}", &[&name, &value]);

@@ -1,5 +1,8 @@
 //! Reports the problems of tiered storage, without a request to the bucket. `why` shows them too.
 //!
+//! A *restore point* is a state in the bucket from which the cluster can be restored. The *claim*
+//! is the metadata's record that this cluster uses the bucket.
+//!
 //! They are `at risk`, so the bucket never holds up a rolling restart. Only a leader or coordinator
 //! that serves nothing is `unavailable`. A cluster that only reads the bucket (a *rehearsal* of a
 //! restore), or has released it, has no uploads to miss.
@@ -24,13 +27,13 @@ const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 30_000;
 const QUOTED_MAX: usize = 3;
 
-const CONFIGURE: &str = "run every node with the same remote.storage settings";
-const PROBE: &str = "fix the cause; `rookery doctor` probes the bucket";
+const SETTINGS_REMEDY: &str = "run every node with the same remote.storage settings";
+const PROBE_REMEDY: &str = "fix the cause; `rookery doctor` probes the bucket";
 const ACCESS_FAULTS: [(BucketState, &str); 4] = [
     (BucketState::Denied, "correct the credentials or the bucket's policy"),
     (BucketState::Foreign, "check remote.storage.url; only if the owner is gone, run `rookery tiering take-over`"),
-    (BucketState::Unavailable, PROBE),
-    (BucketState::Unknown, CONFIGURE),
+    (BucketState::Unavailable, PROBE_REMEDY),
+    (BucketState::Unknown, SETTINGS_REMEDY),
 ];
 
 /// `None` in a cluster without a bucket.
@@ -45,7 +48,7 @@ pub async fn check(caller: &Caller) -> Option<HealthCheck> {
 /// The finding of a node that has no bucket.
 pub fn missing_bucket(image: &MetadataImage) -> Option<HealthCheck> {
     let found = "the cluster has claimed a bucket, but this node has no remote.storage.url";
-    image.bucket_claim().map(|_| risk(found, CONFIGURE))
+    image.bucket_claim().map(|_| risk(found, SETTINGS_REMEDY))
 }
 
 /// One check with the remedy of the first finding, which tends to cause the others.
@@ -129,7 +132,7 @@ fn of_partitions(
 
 fn uploads(status: &TieringStatus, overdue_ms: u64) -> Vec<HealthCheck> {
     let mut all = Vec::new();
-    all.extend(of_partitions(status, |node| &node.failed_uploads, "failing uploads", PROBE));
+    all.extend(of_partitions(status, |node| &node.failed_uploads, "failing uploads", PROBE_REMEDY));
     if status.usage.lag_ms > overdue_ms {
         let late = status.topics.iter().filter(|topic| topic.usage.lag_ms > overdue_ms);
         let topics: Vec<_> = late.map(|topic| topic.name.as_str()).collect();
@@ -155,7 +158,7 @@ fn restore_keys(status: &TieringStatus) -> Option<HealthCheck> {
 fn restore_points(points: &RestorePointStatus, overdue_ms: u64) -> Vec<HealthCheck> {
     let mut all = Vec::new();
     if let Some(error) = &points.error {
-        all.push(risk(&format!("cannot publish a restore point: {error}"), PROBE));
+        all.push(risk(&format!("cannot publish a restore point: {error}"), PROBE_REMEDY));
     }
     if let Some(age_ms) = points.age_ms.filter(|age_ms| *age_ms > overdue_ms) {
         let remedy = "`rookery tiering flush` publishes one, or shows the cause";
@@ -171,7 +174,7 @@ fn restore_points(points: &RestorePointStatus, overdue_ms: u64) -> Vec<HealthChe
         all.push(risk(&found, &remedy));
     }
     let incomplete = points.newest.as_ref().and_then(|point| point.incomplete).unwrap_or(0);
-    // An operator has chosen the delay of these.
+    // An operator has chosen the upload delay of these partitions, so they are not late.
     let deferred = points.newest.as_ref().and_then(|point| point.deferred).unwrap_or(0);
     let late = incomplete.saturating_sub(deferred);
     for (count, what) in [(late, "incomplete partitions"), (points.stale_coordinators, "stale coordinators")] {

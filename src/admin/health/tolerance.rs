@@ -43,6 +43,7 @@ fn quorum_size(scene: &Scene) -> HealthCheck {
     let count = scene.voters.len();
     if count >= SAFE_COUNT {
         let voting = scene.voters.values().filter(|state| **state == VoterState::Votes).count();
+        // The voters beyond a majority are those that can be lost.
         return match voting.saturating_sub(count / 2 + 1) {
             0 if voting <= count / 2 => {
                 HealthCheck::new(NAME, AtRisk, format!("{voting} of {count} voters are up; not a majority"))

@@ -1,4 +1,6 @@
 //! Combines the brokers' rows into the series of a response. In every series, null is a gap.
+//!
+//! A *row* is the `N` values of one sample, and a *point* is a position on the time axis.
 
 use super::series::Rows;
 use super::store::{LAG_AT, LATENCY_AT, TOTALS};

@@ -178,6 +178,7 @@ async fn cluster_history(
             let sum = |point| Sum::of(brokers.iter().map(|(_, copies)| merge::overlay(copies, point)));
             LoadSeries::of(&Vec::from_iter((0..span.points()).map(sum)))
         };
+        // A broker's own series is the sum over a list of one.
         let brokers = all.chunks(1).map(|one| BrokerSeries { node_id: one[0].0.0, load: load(one) }).collect();
         ClusterHistory { window, cluster: load(&all), brokers }
     })

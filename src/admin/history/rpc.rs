@@ -81,7 +81,8 @@ impl History {
                 let replicas = self.replicas.get().and_then(Weak::upgrade);
                 let ends = partitions.into_iter().map(|(topic_id, partition)| {
                     let replica = replicas.as_ref()?.partition(TopicIdPartition { topic_id, partition })?;
-                    (replica.role().0 == Role::Leader).then(|| replica.high_watermark())
+                    let (role, _) = replica.role();
+                    (role == Role::Leader).then(|| replica.high_watermark())
                 });
                 respond(Vec::from_iter(ends), false)
             }

@@ -96,6 +96,7 @@ pub struct Store {
     pub current_traffic: Option<Vec<(TopicId, TrafficRow)>>,
     /// Only the groups that have a series.
     pub current_groups: Vec<CurrentGroup>,
+    /// Whether the last sample has left out groups, because they had too many offsets.
     pub skips_offsets: bool,
 }
 

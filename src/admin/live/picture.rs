@@ -110,6 +110,7 @@ impl LiveCluster {
         let brokers = image.cluster.brokers().map(|broker| (broker.id(), broker.record.peer_address.to_string()));
         let node = |(id, address)| (id, LiveNode::of(scene, id, address, gossip.get(&id).copied()));
         let mut nodes: BTreeMap<NodeId, LiveNode> = voters.chain(brokers).map(node).collect();
+        // This scene lists the liveness of only those nodes that are down.
         let is_up = |id: &NodeId| !scene.liveness.contains_key(id);
         let mut links = BTreeMap::<_, ReplicationLink>::new();
         let mut partitions = LivePartitions::default();

@@ -1,6 +1,10 @@
 //! The routes that act on a mirror's topics (copies of another cluster's), such as pause, promote
 //! and failover. A response means that the action has begun, and the mirror's status shows when it
 //! has ended.
+//!
+//! A *promotion* makes the copies writable once they have everything, and may first *fence* the
+//! source, so that it refuses writes. A *failover* does so without the source. Either is a
+//! *switch*, and a *return* produces the records since then back to the source.
 
 use super::{disclosure, failover};
 use crate::extract::{JsonBody, NoQuery, Path};

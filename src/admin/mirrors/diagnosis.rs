@@ -137,6 +137,7 @@ impl TopicInMirror {
     pub fn explain(self, why: &mut Why) {
         let Self { mirror, topic } = self;
         let mut state = format!("the topic's state in mirror {mirror} is {}", topic.state);
+        // Only a promotion or a failover (a switch) makes the copy writable.
         if !topic.has_switched() {
             state = format!("{state}, so it refuses writes; {}", topic.lag);
         }

@@ -12,6 +12,7 @@ const LAGS_MAX: usize = 20;
 ///
 /// Only the lags are abridged: after the failover, the status no longer has the other causes.
 pub(super) fn preview(mirror: &MirrorStatus, names: &[String], now_ms: i64) -> ChangePreview {
+    // A topic that has switched is writable already, so the failover leaves it out.
     let is_selected = |name: &String| names.is_empty() || names.contains(name);
     let mut topics =
         Vec::from_iter(mirror.topics.iter().filter(|topic| is_selected(&topic.name) && !topic.has_switched()));

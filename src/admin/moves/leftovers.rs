@@ -45,7 +45,8 @@ impl Leftovers {
                 "broker {id} keeps its logs until `rookery quorum recover --finish`, and they may be the only copies"
             )));
         }
-        // The others belong to deleted topics.
+        // `unknown` has the logs that the broker is not assigned. Those whose partition does not
+        // exist belong to deleted topics.
         let kept = listing.unknown.iter().filter(|log| image.partition(log.id).is_some());
         let kept: Vec<String> = kept.map(|log| name(log.id)).collect();
         let logs = kept.len() + listing.assigned;

@@ -117,6 +117,7 @@ pub(crate) async fn preview_cancellation(node: &Caller, only: Option<(&str, i32)
     );
     // The controller decides for each partition, so the others are cancelled despite a refusal.
     let mut warnings = refusals;
+    // The balancer records each of its moves in the metadata, as a mark.
     let queued = marks(&image).filter(|(_, mark)| mark.state == MarkState::Queued).count();
     if queued > 0 && cancelled.iter().any(|moving| is_of_applied_plan(&image, *moving)) {
         warnings.push(format!("this also drops {} of the balancer's plan", counted(queued, "waiting move")));

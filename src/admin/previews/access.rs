@@ -111,18 +111,20 @@ impl Comparison {
         let mut preview = ChangePreview::default();
         preview.obstacles.extend(refusals(&self.before, &self.change.create_acls));
         preview.warnings.extend(BTreeSet::from_iter(self.change.create_acls.iter().filter_map(taken_literally)));
-        let you = inert(self.principal.as_str());
+        let caller_name = inert(self.principal.as_str());
         let may = |acls: &AclsImage, operation| self.allows(acls, &self.principal, self.address, operation);
         let mut lost = vec![Alter, Describe, AlterConfigs, DescribeConfigs];
         lost.retain(|&operation| may(&self.before.acls, operation) && !may(&self.after.acls, operation));
         let deletes_caller = self.is_deleted(self.principal.name());
         if deletes_caller {
-            preview.warnings.push(format!("you are {you}, so your password stops working and your sessions end"));
+            preview
+                .warnings
+                .push(format!("you are {caller_name}, so your password stops working and your sessions end"));
         } else if !lost.is_empty() {
             let operations = Vec::from_iter(lost.iter().map(|operation| format!("{operation:?}"))).join(", ");
-            preview.warnings.push(format!("you ({you}) lose these rights on the cluster: {operations}"));
+            preview.warnings.push(format!("you ({caller_name}) lose these rights on the cluster: {operations}"));
         } else if self.restricts_caller() {
-            preview.warnings.push(format!("this also applies to you ({you})"));
+            preview.warnings.push(format!("this also applies to you ({caller_name})"));
         }
         if deletes_caller || lost.contains(&Alter) {
             self.describe_successors(&mut preview);
@@ -147,8 +149,8 @@ impl Comparison {
         let created = self.change.create_users.iter().map(String::as_str);
         let named_users = named.iter().filter_map(|name| name.strip_prefix("User:"));
         let members = acls.members().map(|(user, _)| user);
-        let fixed = named_users.chain(members).filter(|name| self.security.sasl.is_fixed_user(name));
-        let mut with_password = stored.chain(created).chain(fixed);
+        let configured_users = named_users.chain(members).filter(|name| self.security.sasl.is_fixed_user(name));
+        let mut with_password = stored.chain(created).chain(configured_users);
         if let Some(name) = with_password.find(|name| is_candidate(name) && administers(&Principal::user(name))) {
             preview.details.push(format!("User:{} can still administer the cluster", inert(name)));
             return;

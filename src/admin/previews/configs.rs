@@ -1,5 +1,8 @@
 //! Previews a config change: applies it to a copy of the metadata, and compares the effective
 //! values on every broker.
+//!
+//! A *hold* makes a topic's retention wait for named consumer groups, up to a cap in bytes. A
+//! *cutoff* is the point up to which a change deletes a partition's records.
 
 use super::extent::{self, Cutoff};
 use super::{rules, words};

@@ -1,6 +1,7 @@
 //! Which changes of a topic config, or of its default, lose data or weaken durability.
 //!
 //! The values are effective and normalized. An invalid one has no effect, because it is refused.
+//! The `HOLD_` configs make retention wait for named consumer groups, up to a cap in bytes.
 
 use super::extent::Cutoff;
 use super::words::{duration, size};

@@ -117,7 +117,7 @@ async fn recovery_status(caller: Caller) -> Result<Json<RecoveryStatus>, Problem
 async fn adopt_logs(caller: Caller, JsonBody(request): JsonBody<LogsToAdopt>) -> Result<Json<LogsToAdopt>, Problem> {
     let topic_id: TopicId = request.topic_id.parse().map_err(|_| Problem::bad_request("topic_id is not a topic id"))?;
     let ClusterLogs { mut topics, offloaded, unchecked } = collect(&caller).await;
-    // Its logs would be left out of the topic.
+    // The logs of an active broker that has not listed them would be left out of the topic.
     if let Some(broker) = unchecked.into_iter().find(|id| caller.image().cluster.is_active(NodeId(*id))) {
         return Err(Problem::unavailable(format!(
             "broker {broker} did not list all its logs; if a log directory is offline, mount it or remove it from \

@@ -50,7 +50,7 @@ pub(crate) async fn list_logs(caller: &Caller, broker: NodeId) -> Option<LogList
         true => timeout(LOGS_TIMEOUT, caller.recovery().ok()?.unknown_logs()).await.ok()?.ok()?,
         false => UNKNOWN_LOGS.call(caller.peers().ok()?, broker, &NO_BODY, LOGS_TIMEOUT).await.ok()?,
     };
-    // A directory that the metadata lists as unusable counts too.
+    // The listing is also partial if the metadata has one of the broker's directories as unusable.
     let image = caller.image();
     listing.is_partial |=
         image.cluster.broker(broker)?.record.directories.iter().any(|directory| !directory.state.is_usable());

@@ -3,10 +3,10 @@
 //! `orders-key`, `orders-value` and `orders-com.shop.Order` map to the topic `orders`, and any
 //! other subject to a topic of its name. The context plays no part, so no spelling avoids a Deny.
 //!
-//! A schema is useless without its references, so Describe on a subject also opens the versions
-//! that it references, at any depth. It opens nothing else of their subjects: a request for another
-//! version is denied whether or not that exists. In turn, a request may reference only what its
-//! caller can read.
+//! A schema is useless without its references, so Describe on a subject also *opens* (makes
+//! readable) the versions that it references, at any depth. It opens nothing else of their
+//! subjects: a request for another version is denied whether or not that exists. In turn, a request
+//! may reference only what its caller can read.
 
 use crate::{Caller, Problem};
 use rookery_api::SchemaBody;
@@ -109,7 +109,8 @@ pub fn authorize_version(
 /// The subject that a read of `named` goes to. It is not yet authorized.
 fn follow_alias(caller: &Caller, state: &State, named: &Subject) -> Result<Subject, Problem> {
     let target = state.resolve_alias(named);
-    // A reference names, and so opens, a version of the subject itself.
+    // A reference names a version of the subject itself, not of its alias target. So the alias is
+    // not followed for a caller that can read the subject only through references.
     if target == *named || (!may_list(caller, named) && state.versions(named, Deleted::Include).is_ok()) {
         return Ok(named.clone());
     }

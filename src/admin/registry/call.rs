@@ -56,6 +56,7 @@ impl FromRequestParts<Api> for RegistryCall {
 }
 
 impl RegistryCall {
+    /// Parses a subject. One that names no context is in that of the URL.
     pub fn qualify(&self, subject: &str) -> Subject {
         Subject::parse_in(self.url_context.as_deref().unwrap_or(DEFAULT_CONTEXT), subject)
     }
@@ -79,6 +80,7 @@ impl RegistryCall {
         }
     }
 
+    /// This node's copy of the registry's state, once it has caught up with `_schemas`.
     pub async fn current(&self) -> Result<Arc<Catalog>, Problem> {
         Ok(self.caller.schemas()?.current().await?)
     }

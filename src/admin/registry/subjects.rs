@@ -44,8 +44,9 @@ async fn render(
     Ok(Json(call.render(catalog, version.schema, body, rendering).await?))
 }
 
-/// Looks up a schema in the versions that references open. If that finds nothing, the caller must
-/// be allowed to search the whole subject.
+/// Looks up a schema in the versions that the caller may read only because a subject that it may
+/// describe references them. If that finds nothing, the caller must be allowed to search the whole
+/// subject.
 fn find_referenced(
     call: &RegistryCall,
     catalog: &Catalog,
@@ -204,11 +205,13 @@ async fn register_schema(
     let subject = readable.subject.clone();
     let checked = call.compute(&catalog, move |call, catalog| {
         authorize_references(&call.caller, &catalog.read(), &readable.subject, &mut schema)?;
-        let fits = |given: Option<i32>, actual: i32| given.is_none_or(|given| given <= 0 || given == actual);
+        let is_unset_or_equal =
+            |given: Option<i32>, actual: i32| given.is_none_or(|given| given <= 0 || given == actual);
         let existing = match find_referenced(call, catalog, &readable, &schema, normalize)? {
             // With Write, `registered` decides, because it also applies the subject's defaults.
             Some(found) if !call.caller.may(action(Write, &readable.subject)) => {
-                (fits(schema.id, found.schema.id) && fits(schema.version, found.version)).then_some(found)
+                (is_unset_or_equal(schema.id, found.schema.id) && is_unset_or_equal(schema.version, found.version))
+                    .then_some(found)
             }
             _ => catalog.registered(&readable.subject, &schema, normalize),
         };

@@ -74,6 +74,7 @@ fn parse_limit(name: &str, given: &Value) -> Result<Option<f64>, Problem> {
 #[utoipa::path(get, path = "/admin/v1/quotas", params(PageQuery), responses((status = 200, body = QuotaPage)))]
 pub async fn list_quotas(caller: Caller, Query(query): Query<PageQuery>) -> Result<Json<QuotaPage>, Problem> {
     let after = pages::after::<EntityKey>(query.after.as_deref())?;
+    // Matches no entity: it only has a broker authorize the caller.
     let probe = DescribeClientQuotasRequest { strict: true, ..quotas::describe_all() };
     let image =
         caller.image_for_page(after.is_none(), &probe, |response| quotas::described(response).map(drop)).await?;

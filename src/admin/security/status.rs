@@ -65,6 +65,7 @@ pub(super) async fn security_status(caller: Caller) -> Result<Json<SecurityStatu
     Ok(Json(SecurityStatus { nodes, unchecked_nodes, unowned_dead_letters: unowned_dead_letters(&scene.image) }))
 }
 
+/// The groups that have a dead-letter topic, but no recorded owner of their dead letters.
 fn unowned_dead_letters(image: &MetadataImage) -> Vec<String> {
     let unowned = image.configs.iter().filter(|(group, configs)| {
         configs.get(DeadLetterOwner::TOPIC_CONFIG).is_some_and(|topic| !topic.trim().is_empty())

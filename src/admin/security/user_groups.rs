@@ -68,6 +68,7 @@ pub async fn list_user_groups(
 }
 
 fn page(image: &AclsImage, query: &SummaryQuery, sort: UserGroupSort) -> UserGroupPage {
+    // The members and the ACLs of each group.
     let mut counts = BTreeMap::<&str, [usize; 2]>::new();
     for name in image.members().flat_map(|(_, groups)| groups.names()) {
         counts.entry(name).or_default()[0] += 1;

@@ -42,8 +42,8 @@ pub async fn import_users(
         return Err(Problem::bad_request(format!("users: expected at most {IMPORTED_USERS_MAX}, with distinct names")));
     }
     let image = caller.image();
-    let empty = ControllerCommand::Security(SecurityCommand::ImportUsers(Vec::new()));
-    empty.check_supported(&image).map_err(|error| Problem::conflict(error.to_string()))?;
+    let empty_import = ControllerCommand::Security(SecurityCommand::ImportUsers(Vec::new()));
+    empty_import.check_supported(&image).map_err(|error| Problem::conflict(error.to_string()))?;
     let mut results = Vec::new();
     let mut positions = Vec::new();
     let mut new = Vec::new();

@@ -89,11 +89,11 @@ pub async fn set_user(
     }
     let request = tokio::task::spawn_blocking(move || users::set_password(&name, &password, iterations)).await;
     let request = request.map_err(|_| interrupted())??;
-    let singles = users::one_by_one(&request);
+    let per_mechanism = users::one_by_one(&request);
     let request = if only_new { users::only_new(request) } else { request };
     match caller.kafka().send_idempotent(&request, |response| users::altered(&response)).await {
         Err(error) if users::is_taken(&error) => Err(Problem::conflict(taken)),
-        Err(error) if users::refuses_pair(&error) => alter(caller, singles).await,
+        Err(error) if users::refuses_pair(&error) => alter(caller, per_mechanism).await,
         result => Ok(result.map(|()| StatusCode::NO_CONTENT)?),
     }
 }
@@ -129,6 +129,7 @@ async fn all(caller: &Caller) -> Result<BTreeMap<String, users::Credentials>, Pr
 async fn alter(caller: Caller, requests: Vec<AlterUserScramCredentialsRequest>) -> Result<StatusCode, Problem> {
     let task = tokio::spawn(async move {
         for request in requests {
+            // Setting a password is idempotent, but a repeated deletion would fail.
             match request.deletions.is_empty() {
                 true => caller.kafka().send_idempotent(&request, |response| users::altered(&response)).await?,
                 false => users::altered(&caller.kafka().send_to_any(&request).await?)?,

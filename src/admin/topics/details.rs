@@ -189,9 +189,9 @@ pub(super) async fn get_topic_details(
     // The response to a produce request shows the same to a writer.
     let sees_writes = [Write, DescribeConfigs].into_iter().any(|operation| caller.may(Action::topic(operation, &name)));
     let writer = TopicWriter::of(&image, topic);
-    let is_own = matches!(writer, TopicWriter::Brokers | TopicWriter::SchemaRegistry);
+    let is_written_by_rookery = matches!(writer, TopicWriter::Brokers | TopicWriter::SchemaRegistry);
     Ok(Json(TopicDetails {
-        written_by: (sees_writes || is_own).then_some(writer),
+        written_by: (sees_writes || is_written_by_rookery).then_some(writer),
         schema_context: sees_writes.then(|| image.schema_context(&name).to_owned()),
         topic: TopicSummary::new(&caller, &image, topic, &logs.sizes, rates),
         topic_id: topic.id.to_string(),

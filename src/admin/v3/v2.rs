@@ -247,6 +247,7 @@ async fn write(
                     refused += 1;
                     entry.error_code = Some(NOT_RETRIABLE);
                     entry.error = Some(problem.message.clone());
+                    // Refused records fail the request only if all are refused, or too many.
                     if !is_refused_for_content(&problem) || refused == total.min(REFUSED_MAX) {
                         failure.get_or_insert(problem);
                     }

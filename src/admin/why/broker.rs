@@ -1,4 +1,6 @@
-//! Explains a broker's state: why it does not serve, and which partitions that affects.
+//! Explains a broker's state: why it does not serve, and which partitions that affects. A `Scene`
+//! is this node's view of the cluster, and a `Chain` collects the events and conditions that the
+//! explanation lists.
 
 use super::chain::{Chain, NumberedEvent, clause};
 use super::{Scene, Why};
@@ -116,8 +118,8 @@ fn is_about(event: &Event, id: NodeId) -> bool {
 }
 
 fn has_just_registered(scene: &Scene, id: NodeId) -> bool {
-    let by: Option<NumberedEvent<'_>> = scene.fenced_by(id);
-    by.is_some_and(|(_, event)| matches!(event.what, EventDetail::BrokerRegistered { .. }))
+    let fencing: Option<NumberedEvent<'_>> = scene.fenced_by(id);
+    fencing.is_some_and(|(_, event)| matches!(event.what, EventDetail::BrokerRegistered { .. }))
 }
 
 /// Returns one clause for each of a broker's problems, and adds their causes to `chain`.
@@ -126,8 +128,8 @@ pub(super) fn troubles(scene: &Scene, broker: &BrokerRegistration, chain: &mut C
     let mut troubles = Vec::new();
     if broker.fenced {
         chain.fence(scene, id);
-        let by = scene.fenced_by(id).map(|(_, event)| clause(event));
-        troubles.push(by.unwrap_or_else(|| format!("broker {id} is fenced")));
+        let fencing = scene.fenced_by(id).map(|(_, event)| clause(event));
+        troubles.push(fencing.unwrap_or_else(|| format!("broker {id} is fenced")));
         return troubles;
     }
     if broker.shutting_down {

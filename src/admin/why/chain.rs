@@ -17,6 +17,7 @@ const SUSPICIONS_MAX: usize = 4;
 pub(super) struct Chain {
     events: BTreeMap<u64, String>,
     times: BTreeMap<u64, String>,
+    /// The conditions that hold at present.
     now: Vec<String>,
 }
 
@@ -52,7 +53,8 @@ impl Scene {
             _ => None,
         };
         let found = self.newest(|event| disk(event).is_some())?;
-        let finding = disk(found.1).filter(|finding| *finding != Finding::DiskInOrder)?;
+        let (_, event) = found;
+        let finding = disk(event).filter(|finding| *finding != Finding::DiskInOrder)?;
         Some((found, finding))
     }
 }
@@ -104,7 +106,8 @@ impl Chain {
             return;
         };
         self.event(fence);
-        let before = scene.image.events.range(..fence.0).rev().filter(|(_, e)| e.what.broker() == Some(id));
+        let (fence_number, _) = fence;
+        let before = scene.image.events.range(..fence_number).rev().filter(|(_, e)| e.what.broker() == Some(id));
         let suspicions = before.take_while(|(_, e)| matches!(e.what, EventDetail::Observed(_)));
         suspicions.take(SUSPICIONS_MAX).for_each(|suspicion| self.event(suspicion));
     }

@@ -1,4 +1,5 @@
-//! Adds the dead letters that await a *redrive* (a new delivery) to the explanation of a queue.
+//! Adds the dead letters that await a *redrive* (a new delivery) to the explanation of a queue (a
+//! share group).
 
 use super::{Reason, Why};
 use crate::Caller;

@@ -1,4 +1,4 @@
-//! Limits an explanation to what its caller may see.
+//! Limits an explanation of `rookery why` to what its caller may see.
 //!
 //! The routes for a partition and a group gather their facts as the node, because a partial view
 //! would be misread: a transaction whose id is hidden would look like a hanging one. A caller who

@@ -1,4 +1,5 @@
-//! Explains why a consumer group makes no progress.
+//! Explains why a consumer group makes no progress, for `rookery why group`. A `Scene` is this
+//! node's view of the cluster at the time of the request.
 
 use super::chain::Chain;
 use super::partition::{partition, serves};
@@ -125,11 +126,11 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
         return Err(Problem::not_found(why));
     };
     let number = partition_of(id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
-    let location = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
+    let state_location = format!("its state is in {GROUP_METADATA_TOPIC}-{number}");
     let offsets_partition = partition(scene, GROUP_METADATA_TOPIC, number, &ClusterStalls::default())?;
     let subject = format!("group {}", inert(id));
     let Some(coordinator) = coordinator(scene, number) else {
-        let summary = format!("no coordinator: {location}, which has no leader; {}", offsets_partition.summary);
+        let summary = format!("no coordinator: {state_location}, which has no leader; {}", offsets_partition.summary);
         return Ok(Why { subject, summary, ..offsets_partition });
     };
     let unknown = || {
@@ -195,6 +196,7 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
             }
         },
     };
+    // These conditions do not mention the lag yet, so it is appended.
     let omits_lag = |state: &&GroupState| {
         condition == REBALANCING || matches!(&*state.described.group_state, "NotReady" | PAUSED_STATE)
     };
@@ -215,12 +217,14 @@ pub fn group(scene: &Scene, id: &str, state: Result<GroupState, ClientError>) ->
     let what_to_do = what_to_do.or_else(|| is_paused.then(resume));
     let (lagging, context) = state.as_ref().map(GroupState::members).unwrap_or_default();
     let description = match state.as_ref().map_or(0, |state| state.described.members.len()) {
-        0 => format!("{condition}; coordinated by broker {coordinator}: {location}"),
-        count => format!("{condition}; {}; coordinated by broker {coordinator}: {location}", counted(count, "member")),
+        0 => format!("{condition}; coordinated by broker {coordinator}: {state_location}"),
+        count => {
+            format!("{condition}; {}; coordinated by broker {coordinator}: {state_location}", counted(count, "member"))
+        }
     };
     // A problem of the offsets partition concerns the group only if it blocks offset commits.
-    let p = topic.partition(number).expect("it was found");
-    let offsets_partition = (!serves(scene, GROUP_METADATA_TOPIC, p)).then_some(offsets_partition);
+    let registration = topic.partition(number).expect("it was found");
+    let offsets_partition = (!serves(scene, GROUP_METADATA_TOPIC, registration)).then_some(offsets_partition);
     let (healthy, summary) = match &offsets_partition {
         Some(offsets_partition) => (false, format!("{description}; {}", offsets_partition.summary)),
         None if healthy => (true, format!("{label}: {description}")),

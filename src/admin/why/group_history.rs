@@ -108,14 +108,14 @@ pub fn explain(
             || matches!(at.threat, Some(Threat::Age { .. } | Threat::Size { .. }))
     };
     let threatened: BTreeSet<&str> = history.partitions.iter().filter(is_threatened).map(|at| &*at.id.topic).collect();
-    let mut holds = Vec::new();
+    let mut retention_remedies = Vec::new();
     for topic in threatened.into_iter().take(PARTITIONS_LISTED_MAX) {
         reasons.extend(configs.retention(topic, group).map(|text| reason(None, text)));
-        holds.extend(configs.remedy(topic, group));
+        retention_remedies.extend(configs.remedy(topic, group));
     }
     let standstill = standstill(group, state, is_consumer(protocol_type), history, &mut reasons);
     let (watched, mut events) = rebalances(&history.rebalances);
-    // They explain a crash loop, a rebalance, and why a group has no members.
+    // The rebalance events explain a crash loop, a rebalance, and why a group has no members.
     let is_looping = standstill.as_ref().is_some_and(|trouble| trouble.summary.starts_with(CRASH_LOOP));
     if is_looping || (!why.healthy && !matches!(state, "Stable" | PAUSED_STATE)) {
         reasons.append(&mut events);
@@ -127,7 +127,7 @@ pub fn explain(
         let summaries = troubles.iter().map(|trouble| trouble.summary.as_str()).chain([present]);
         why.summary = Vec::from_iter(summaries).join("; ");
         let remedies = why.what_to_do.take().into_iter().chain(troubles.into_iter().map(|trouble| trouble.remedy));
-        why.what_to_do = Some(Vec::from_iter(remedies.chain(holds)).join("; also "));
+        why.what_to_do = Some(Vec::from_iter(remedies.chain(retention_remedies)).join("; also "));
         why.healthy = false;
     }
     why.because.splice(..0, reasons);
@@ -190,13 +190,15 @@ fn predecessors(events: &[GroupEvent]) -> Vec<Option<usize>> {
         if matches!(event.cause, Cause::Joined | Cause::Rejoined | Cause::Coordinator) {
             continue;
         }
-        let own = join_of(events, index);
+        let own_join = join_of(events, index);
         let is_successor = |at: usize| {
             let join = &events[at];
             let is_same = join.client_id == event.client_id || join.client_host == event.client_host;
             let may_have_died = matches!(event.cause, Cause::SessionExpired | Cause::TooSlow)
                 && event.unix_ms - join.unix_ms <= EXPIRY_MS
-                && own.is_some_and(|own| at > own && join.unix_ms - events[own].unix_ms >= PROCESS_START_MS);
+                && own_join.is_some_and(|own_join| {
+                    at > own_join && join.unix_ms - events[own_join].unix_ms >= PROCESS_START_MS
+                });
             let is_soon = join.unix_ms - event.unix_ms <= 2 * SHORT_LIFE_MS;
             join.cause == Cause::Joined && is_same && is_soon && (at > index || may_have_died)
         };
@@ -258,8 +260,9 @@ impl Pace {
     }
 }
 
-/// The longest recent time between two events for which members left a record unread, which has
-/// waited since `since_ms`. It counts until the next members have had as long.
+/// How long earlier members left a record unread that has waited since `since_ms`: the longest
+/// interval between two events in which the group had members. An interval stops counting once as
+/// much time has passed since its end, and at least `UNEXPLAINED_MS_MIN`.
 fn earlier_wait_ms(events: &[GroupEvent], since_ms: i64, now_ms: i64) -> i64 {
     let waits = events.iter().zip(events.iter().skip(1)).filter_map(|(from, to)| {
         let had_members = match from.cause {
@@ -316,7 +319,7 @@ fn standstill(
         }
     }
     stuck.sort_by_key(|(since_ms, at)| (!at.is_committed, *since_ms));
-    let words = |&(since_ms, at): &(i64, &PartitionHistory)| {
+    let describe_wait = |&(since_ms, at): &(i64, &PartitionHistory)| {
         if !at.is_committed {
             return format!("{} has no commit, and its first record is at offset {}", at.id, at.offset);
         }
@@ -325,12 +328,14 @@ fn standstill(
         format!("{} has stayed at offset {} for {}{others}", at.id, at.offset, span(now_ms - since_ms))
     };
     for other in stuck.iter().take(PARTITIONS_LISTED_MAX).skip(1) {
-        reasons
-            .push(reason(None, format!("{}; if only that record is bad, {}", words(other), commands(group, other.1))));
+        reasons.push(reason(
+            None,
+            format!("{}; if only that record is bad, {}", describe_wait(other), commands(group, other.1)),
+        ));
     }
     let first = stuck.first().map(|first| match stuck.len() - 1 {
-        0 => words(first),
-        others => format!("{}, and {} too", words(first), counted(others, "other partition")),
+        0 => describe_wait(first),
+        others => format!("{}, and {} too", describe_wait(first), counted(others, "other partition")),
     });
     let crash_loop = restarts.filter(|restarts| {
         let has_vanished = restarts.latest().iter().all(|event| event.cause == Cause::SessionExpired);
@@ -339,7 +344,7 @@ fn standstill(
     if crash_loop.is_none() && first.is_none() {
         let longest = unexplained.iter().min_by_key(|(since_ms, _)| *since_ms)?;
         return Some(Trouble {
-            summary: format!("not advancing: {}", words(longest)),
+            summary: format!("not advancing: {}", describe_wait(longest)),
             remedy: "read the consumer's log, unless it is set to commit that rarely".to_owned(),
         });
     }
@@ -376,6 +381,7 @@ fn standstill(
     Some(Trouble { summary, remedy: remedy.join("; ") })
 }
 
+/// The commands that show and skip the record at which a partition is stuck.
 fn commands(group: &str, at: &PartitionHistory) -> String {
     let (topic, partition) = (&at.id.topic, at.id.partition);
     let show = shell::command(
@@ -392,6 +398,7 @@ fn commands(group: &str, at: &PartitionHistory) -> String {
     format!("`{show}` shows the record, and `{skip}` skips it")
 }
 
+/// The offsets that were deleted before the group read them, unless that was long ago.
 fn loss(history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
     let mut lost: Vec<_> = history.partitions.iter().filter(|at| at.deleted > 0).collect();
     lost.sort_by_key(|at| -at.deleted);
@@ -421,6 +428,7 @@ fn loss(history: &GroupHistory, reasons: &mut Vec<Reason>) -> Option<Trouble> {
     })
 }
 
+/// The partition whose unread records are closest to their deletion by retention.
 fn risk(history: &GroupHistory) -> Option<Trouble> {
     let risks = history.partitions.iter().filter_map(|at| match at.threat? {
         Threat::Age { percent } => Some((percent, "retention.ms", &at.id)),

@@ -1,7 +1,7 @@
 //! Says what a topic's retention is, and how a group that is close to it can make it wait.
 //!
-//! `config set` replaces the whole list of a hold, so a command is suggested only to a caller who
-//! may see that list.
+//! A *hold* is the topic config that lists the groups for which retention waits. `config set`
+//! replaces the whole list, so a command is suggested only to a caller who may see that list.
 
 use crate::previews::words::meaning;
 use rookery_raft::image::MetadataImage;
@@ -42,21 +42,22 @@ impl TopicConfigs<'_> {
         if !self.image.is_retention_bound(topic) || retention_hold::waits_for(self.image, topic, group) {
             return None;
         }
-        let named = (self.is_visible)(topic).then(|| self.image.configs.topic(topic, HOLD_GROUPS).unwrap_or_default());
-        Some(add_to_hold(topic, group, named))
+        let held_groups =
+            (self.is_visible)(topic).then(|| self.image.configs.topic(topic, HOLD_GROUPS).unwrap_or_default());
+        Some(add_to_hold(topic, group, held_groups))
     }
 }
 
-/// `named` is the current value of [`HOLD_GROUPS`], if the caller may see it.
-fn add_to_hold(topic: &str, group: &str, named: Option<&str>) -> String {
-    let groups = Vec::from_iter(retention_hold::groups(named.unwrap_or_default()).chain([group]));
+/// `held_groups` is the current value of [`HOLD_GROUPS`], if the caller may see it.
+fn add_to_hold(topic: &str, group: &str, held_groups: Option<&str>) -> String {
+    let groups = Vec::from_iter(retention_hold::groups(held_groups.unwrap_or_default()).chain([group]));
     let is_valid = retention_hold::groups(group).eq([group])
         && group.len() <= NAME_BYTES_MAX
         && !group.contains(|c: char| c == '*' || c.is_control());
     if !is_valid || groups.len() > GROUPS_MAX {
         return format!("keep the retention of topic {topic} above the group's lag");
     }
-    if named.is_none() {
+    if held_groups.is_none() {
         return format!(
             "to make retention wait for the group, add it to the groups that {HOLD_GROUPS} of topic {topic} already \
              names, which needs DescribeConfigs and AlterConfigs on the topic"

@@ -1,4 +1,6 @@
-//! Why a partition has no leader, or fewer in-sync replicas than it should.
+//! Why a partition has no leader, or fewer in-sync replicas than it should, for `rookery why
+//! partition`. A `Scene` is this node's view of the cluster, and a `Chain` collects the events and
+//! conditions that the explanation lists.
 
 use super::broker::troubles;
 use super::chain::{Chain, NumberedEvent};
@@ -102,6 +104,7 @@ impl Diagnosis<'_> {
             .then(|| format!("broker {replica} no longer has the data directory {directory} that held the replica"))
     }
 
+    /// Whether the controller compares the replicas' logs before it elects a leader.
     fn compares_logs(&self) -> bool {
         self.p.replicas.len() > 1 && self.scene.image.features.is_finalized(FeatureLevel::METADATA_7)
     }
@@ -121,8 +124,8 @@ impl Diagnosis<'_> {
         let troubles: Vec<String> = eligible.iter().filter_map(|id| self.trouble(&mut chain, *id)).collect();
         chain.undecided(scene, eligible.iter().copied());
         let mut clauses = vec![format!("leader none: ISR was {}", set(&former_isr))];
-        let others = p.replicas.iter().any(|id| !eligible.contains(id));
-        let unclean =
+        let has_ineligible_replicas = p.replicas.iter().any(|id| !eligible.contains(id));
+        let unclean_command =
             format!("`{}`", shell::command("rookery topic elect {} {} --unclean", &[&self.topic, &self.number]));
         let is_lost = |id: &&NodeId| self.p.directory_of(**id) == Some(DirectoryId::LOST);
         let (failed, rest): (Vec<NodeId>, Vec<NodeId>) = p.replicas.iter().partition(is_lost);
@@ -144,7 +147,7 @@ impl Diagnosis<'_> {
                 false => "no remaining replica has all committed records: the replicas lost data or their disks",
             });
             clauses.push("no remaining replica has all committed records".to_owned());
-            let lost = format!("{unclean} elects a remaining replica, which loses committed records");
+            let lost = format!("{unclean_command} elects a remaining replica, which loses committed records");
             let lost = match failed.is_empty() {
                 true if absent.is_empty() => lost,
                 true if absent == rest => format!(
@@ -181,17 +184,17 @@ impl Diagnosis<'_> {
         } else {
             chain.now(format!("only replicas {} have all committed records", set(&eligible)));
             let names = eligible.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(" or ");
-            let or_unclean = if others { ", or an unclean election" } else { "" };
-            let alternative = if others {
+            let or_unclean = if has_ineligible_replicas { ", or an unclean election" } else { "" };
+            let alternative = if has_ineligible_replicas {
                 let first = if absent == rest { "start another replica's broker; then " } else { "" };
                 format!(
-                    "; if that data is unrecoverable, {first}{unclean} elects another replica and loses the records \
+                    "; if that data is unrecoverable, {first}{unclean_command} elects another replica and loses the records \
                      that it lacks"
                 )
             } else {
                 format!(
                     "; no other broker has a replica, so if the data is lost, use `rookery restore`, or start with an \
-                     empty data directory and give up the records with {unclean}"
+                     empty data directory and give up the records with {unclean_command}"
                 )
             };
             (format!("{names}{or_unclean}"), format!("bring {names} back{alternative}"))

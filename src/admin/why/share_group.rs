@@ -43,6 +43,7 @@ struct PartitionFacts {
     id: TopicPartition,
     report: Report,
     oldest_key: Option<String>,
+    /// The ordering key that has the most records blocked behind it.
     hot_key: Option<String>,
     /// The age of the next record to deliver.
     next_age_ms: i64,
@@ -159,6 +160,7 @@ impl PartitionFacts {
                 "check `rookery health` on the leader; with the consumers stopped, `rookery group reset` skips records",
             );
         }
+        // A configured delivery delay is no trouble, and neither is a limit that nothing waits for.
         let limit = inspection.stall.filter(|stall| *stall != Stall::GroupDelay);
         if let Some(limit) = limit.filter(|_| unread(report) > 0 || inspection.counts.available > 0) {
             return trouble(

@@ -82,7 +82,7 @@ pub(super) fn explain_partition(scene: &Scene, mut status: TieringStatus, why: &
         ));
         texts.push(figures(&status).join("; "));
     }
-    // Restore points and pending groups are problems of the cluster.
+    // Restore points, and groups that a restore has yet to load, are problems of the cluster.
     status.points = None;
     let claim = scene.image.bucket_claim().map(|claim| BucketClaim { pending_groups: None, ..claim.clone() });
     let problems = findings(&status, claim.as_ref());

@@ -97,7 +97,7 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
         match point::read(&bucket, &keys, &newest).await {
             Ok(newest) => restore.newest = Some(newest.image),
             Err(error @ RemoteError::Unavailable(_)) => return Err(error.into()),
-            // That may be the reason for --at.
+            // Not fatal, because a damaged newest point may be why the user passed --at.
             Err(error) => say(format_args!("warning: cannot read the newest restore point: {error}")),
         }
     }

@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 
 /// The interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-/// The time of a copy counts towards its pause, up to this limit.
+/// The time spent copying shortens the throttle's next pause, by up to this much.
 const THROTTLE_CREDIT: Duration = Duration::from_secs(1);
 
 /// Write a verified copy of a running or stopped node

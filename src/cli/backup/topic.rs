@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the status may lack the restore, as during a controller failover.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const UNREPORTED_MAX: Duration = Duration::from_secs(30);
 
 pub fn restore(arguments: &RestoreArguments, topic: &str) -> Result<()> {
     let RestoreArguments { address, new_name, at, dry_run, output, .. } = arguments;
@@ -70,7 +70,7 @@ fn wait(address: &HttpAddress, plan: &RestoredTopic) -> Result<()> {
             Err(error) if Failure::of(&error) == Failure::Unreached => error,
             Err(error) => return Err(error),
         };
-        if last_seen.elapsed() > SILENCE_MAX {
+        if last_seen.elapsed() > UNREPORTED_MAX {
             return Err(cause.context(format!("repeat the restore unless topic {} has its records", plan.name)));
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -73,14 +73,21 @@ impl PartitionCheck {
     pub fn pass(&mut self, batch: &RecordBatch, tally: &mut Tally) -> u64 {
         let (base, next) = (batch.base_offset(), batch.next_offset());
         tally.gaps += u64::try_from(base - self.next_offset).unwrap_or(0);
-        let before = u64::try_from(self.next_offset.min(next) - base).unwrap_or(0);
+        let already_read = u64::try_from(self.next_offset.min(next) - base).unwrap_or(0);
         self.next_offset = self.next_offset.max(next);
-        before
+        already_read
     }
 
-    /// Checks and counts the batch's records. `before` is the result of [`pass`](Self::pass). The
-    /// due times of this run's records are added to `runs`.
-    pub fn inspect(&mut self, batch: &RecordBatch, before: u64, depth: Depth, tally: &mut Tally, runs: &mut Vec<Run>) {
+    /// Checks and counts the batch's records. `already_read` is the result of [`pass`](Self::pass).
+    /// The due times of this run's records are added to `runs`.
+    pub fn inspect(
+        &mut self,
+        batch: &RecordBatch,
+        already_read: u64,
+        depth: Depth,
+        tally: &mut Tally,
+        runs: &mut Vec<Run>,
+    ) {
         tally.batches += 1;
         tally.batch_bytes += batch.size() as u64;
         if batch.header().is_control() {
@@ -88,8 +95,8 @@ impl PartitionCheck {
         }
         if depth == Depth::Headers {
             let count = u64::from(batch.header().records_count.unsigned_abs());
-            tally.records += count.saturating_sub(before);
-        } else if self.inspect_records(batch, before, depth, tally, runs).is_err() {
+            tally.records += count.saturating_sub(already_read);
+        } else if self.inspect_records(batch, already_read, depth, tally, runs).is_err() {
             tally.damaged += 1;
         }
     }
@@ -97,7 +104,7 @@ impl PartitionCheck {
     fn inspect_records(
         &mut self,
         batch: &RecordBatch,
-        before: u64,
+        already_read: u64,
         depth: Depth,
         tally: &mut Tally,
         runs: &mut Vec<Run>,
@@ -106,7 +113,7 @@ impl PartitionCheck {
         let plain = batch.plain_records(PLAIN_BYTES_MAX)?;
         for record in batch.walk(&plain) {
             let record = record?;
-            if u64::from(record.offset_delta.unsigned_abs()) < before {
+            if u64::from(record.offset_delta.unsigned_abs()) < already_read {
                 continue;
             }
             tally.records += 1;
@@ -160,8 +167,8 @@ mod tests {
     fn read(check: &mut PartitionCheck, batches: &[RecordBatch], depth: Depth) -> (Tally, Vec<Run>) {
         let (mut tally, mut runs) = (Tally::default(), Vec::new());
         for batch in batches {
-            let before = check.pass(batch, &mut tally);
-            check.inspect(batch, before, depth, &mut tally, &mut runs);
+            let already_read = check.pass(batch, &mut tally);
+            check.inspect(batch, already_read, depth, &mut tally, &mut runs);
         }
         (tally, runs)
     }

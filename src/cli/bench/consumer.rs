@@ -223,7 +223,7 @@ impl Consumer {
         }
         match idle.len() {
             0 => Ok(()),
-            without => bail!("no leader for {}", counted(without, "partition")),
+            leaderless => bail!("no leader for {}", counted(leaderless, "partition")),
         }
     }
 
@@ -343,7 +343,7 @@ impl Consumer {
     fn inspect(&self, positions: &mut [Position], arrived: Vec<Arrived>, tally: &mut Tally) {
         let mut runs = Vec::new();
         for Arrived { place, batch, before, at } in arrived {
-            let (records, user) = (tally.records, tally.user_bytes);
+            let (records, user_bytes_before) = (tally.records, tally.user_bytes);
             positions[place].check.inspect(&batch, before, self.settings.depth, tally, &mut runs);
             let records = tally.records - records;
             let mut recorder = self.recorder.lock();
@@ -351,7 +351,7 @@ impl Consumer {
                 (Depth::Stamps(_), Some(bytes)) => recorder.arrived(&runs, bytes, at),
                 (_, Some(bytes)) => recorder.count(records, records * bytes, at),
                 (Depth::Headers, None) => recorder.count(records, batch.size() as u64, at),
-                (_, None) => recorder.count(records, tally.user_bytes - user, at),
+                (_, None) => recorder.count(records, tally.user_bytes - user_bytes_before, at),
             }
             if self.settings.records_max.is_some_and(|enough| recorder.records >= enough) {
                 self.stop.cancel();

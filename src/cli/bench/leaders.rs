@@ -42,7 +42,7 @@ impl Lookup {
 
     /// Tries each node once, until one responds.
     pub async fn leaders(&mut self) -> Result<Leaders> {
-        let mut last = anyhow!("no broker address is known");
+        let mut last_error = anyhow!("no broker address is known");
         for _ in 0..self.addresses.len() {
             let address = self.addresses[self.next % self.addresses.len()].clone();
             let mut client = KafkaClient::quiet(Bootstrap::one(address.clone()), &self.properties);
@@ -54,11 +54,11 @@ impl Lookup {
                     self.addresses.extend(more);
                     return Ok(Leaders { of, addresses });
                 }
-                Ok(Err(error)) => last = error,
-                Err(_) => last = anyhow!("{address} did not respond within {} s", REQUEST_TIMEOUT.as_secs()),
+                Ok(Err(error)) => last_error = error,
+                Err(_) => last_error = anyhow!("{address} did not respond within {} s", REQUEST_TIMEOUT.as_secs()),
             }
             self.next = (self.next + 1) % self.addresses.len();
         }
-        Err(last)
+        Err(last_error)
     }
 }

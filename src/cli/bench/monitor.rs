@@ -105,6 +105,7 @@ impl Monitor {
         Ok(Cost { client_cpu_s: client.cpu_s - before.cpu_s, client, brokers })
     }
 
+    /// Ends the current second in each recorder's series.
     fn roll(&self) {
         let now = self.clock.now();
         self.shown.lock().roll(now);

@@ -122,6 +122,7 @@ impl Pacer {
     }
 }
 
+/// When to wake the producer next, given the records that it has created.
 fn next_beat(schedule: Schedule, created: u64, now: Nanos) -> Nanos {
     let delay = now.saturating_sub(schedule.due(created));
     schedule.due(schedule.count(now)).max(now + (delay / DELAY_PER_STEP).clamp(STEP_MIN, SLEEP_MAX))

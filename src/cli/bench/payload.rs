@@ -78,8 +78,8 @@ impl Shape {
     /// The range of a value that is random, and so incompressible.
     fn random_part(&self) -> Range<usize> {
         let free = self.value_bytes - STAMP_BYTES;
-        let same = (free as f64 * self.compressibility).round() as usize;
-        STAMP_BYTES..self.value_bytes - same.min(free)
+        let constant_bytes = (free as f64 * self.compressibility).round() as usize;
+        STAMP_BYTES..self.value_bytes - constant_bytes.min(free)
     }
 
     /// The size of a record's key and value together.

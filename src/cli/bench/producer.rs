@@ -372,8 +372,9 @@ impl Producer {
         let now = self.clock.now();
         self.result.unacknowledged = self.in_flight_records;
         let mut recorder = self.recorder.lock();
-        let flying = self.links.iter().flat_map(|link| &link.in_flight).flat_map(|r| &r.batches).map(|(_, sent)| sent);
-        let waiting = flying.chain(self.partitions.iter().flat_map(Partition::waiting));
+        let in_flight_batches =
+            self.links.iter().flat_map(|link| &link.in_flight).flat_map(|r| &r.batches).map(|(_, sent)| sent);
+        let waiting = in_flight_batches.chain(self.partitions.iter().flat_map(Partition::waiting));
         let open = self.open.iter().map(OpenBatch::runs);
         for runs in waiting.map(|waiting| &waiting.batch.runs[..]).chain(open) {
             recorder.overdue(runs, now);

@@ -221,13 +221,15 @@ impl Report {
         }
         let mut wrong = Vec::new();
         if let Some(consumed) = &self.consumed {
-            let of = [
+            let problems = [
                 (consumed.missing, counted(consumed.missing, "record"), "missing"),
                 (consumed.gaps, counted(consumed.gaps, "offset"), "missing"),
                 (consumed.damaged, batches(consumed.damaged), "corrupt"),
                 (consumed.repeated, counted(consumed.repeated, "record"), "duplicated or out of order"),
             ];
-            wrong.extend(of.iter().filter(|(count, ..)| *count > 0).map(|(_, items, what)| format!("{items} {what}")));
+            wrong.extend(
+                problems.iter().filter(|(count, ..)| *count > 0).map(|(_, items, what)| format!("{items} {what}")),
+            );
         }
         // An interrupted run may end with records in flight, which is not a failure.
         let unacknowledged = self.produced.as_ref().map_or(0, |p| p.unacknowledged);

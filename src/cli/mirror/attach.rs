@@ -45,7 +45,7 @@ pub(super) fn run(http: &HttpAddress, arguments: &AttachArguments, output: Outpu
     if arguments.dry_run {
         let lines = losses.chain(consequences(&plan)).collect::<Vec<_>>().join("\n");
         let shown = output.show(&plan, || format!("To attach: {topics}, {obstacles}\n{lines}"));
-        // Checked first, because a closed standard output would exit with 0.
+        // The obstacles take precedence over a closed standard output, which would exit with 0.
         ensure!(errors == 0, "the dry run found {obstacles}");
         return shown;
     }

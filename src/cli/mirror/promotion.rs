@@ -62,7 +62,7 @@ pub(super) fn preview(
     let topics = counted(preview.topics.len(), "topic");
     let shown =
         output.show(&preview, || format!("To promote: {topics}, {obstacles}\n{}", status::findings(&preview.findings)));
-    // Checked first, because a closed standard output would exit with 0.
+    // The obstacles take precedence over a closed standard output, which would exit with 0.
     ensure!(errors == 0, "the dry run found {obstacles}");
     shown
 }

@@ -86,7 +86,7 @@ pub(super) fn create(
     let plan = Typed::<MirrorPlan>::parse(http.post(PATH, &request, PLAN_TIMEOUT)?)?;
     let shown = output.show(&plan, || describe(&plan));
     if dry_run {
-        // Checked first, because a closed standard output would exit with 0.
+        // The errors take precedence over a closed standard output, which would exit with 0.
         let errors = plan.findings.iter().filter(|finding| finding.is_error).count();
         ensure!(errors == 0, "the dry run found {}", counted(errors, "error"));
     } else {

@@ -16,7 +16,7 @@ const RESTARTS_MAX: usize = 10;
 pub(super) fn run(http: &HttpAddress, scope: &MirrorScope, output: OutputArgument) -> Result<()> {
     let result = compare(http, scope)?;
     let shown = output.show(&result, || if result.state == "equal" { describe(&result) } else { String::new() });
-    // Checked first, because a closed standard output would exit with 0.
+    // A difference takes precedence over a closed standard output, which would exit with 0.
     match result.state.as_str() {
         "equal" => shown,
         "different" => bail!("the clusters differ: {}", or_dash(&result.finding)),

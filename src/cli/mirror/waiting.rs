@@ -60,7 +60,7 @@ pub(super) fn until(
     with_partitions: bool,
 ) -> Result<Typed<MirrorStatus>> {
     let mut poller = Poller::new();
-    let mut records_took = None;
+    let mut caught_up_after = None;
     loop {
         let waited = poller.began.elapsed();
         let status = across_restarts(|| scope.status(http, with_partitions))?;
@@ -68,7 +68,7 @@ pub(super) fn until(
             && status.groups.read_ms.is_none()
             && status.topics.iter().any(|topic| topic.state == "mirroring");
         match obstacle(scope, &status, goal, waited)? {
-            None if lacks_offsets && waited < *records_took.get_or_insert(waited) + FIRST_OFFSETS_TIMEOUT => {
+            None if lacks_offsets && waited < *caught_up_after.get_or_insert(waited) + FIRST_OFFSETS_TIMEOUT => {
                 poller.pause("waiting: the first copy of group offsets");
             }
             None => return Ok(status),
@@ -89,6 +89,7 @@ pub(super) fn for_planned_topics(http: &HttpAddress, scope: &MirrorScope, plan: 
     }
 }
 
+/// What the wait is still for; `None` once `goal` is reached.
 fn obstacle(scope: &MirrorScope, mirror: &MirrorStatus, goal: Goal, waited: Duration) -> Result<Option<String>> {
     let is_closed = mirror.phase == "closed";
     if goal != Goal::CaughtUp || is_closed {
@@ -99,7 +100,8 @@ fn obstacle(scope: &MirrorScope, mirror: &MirrorStatus, goal: Goal, waited: Dura
     // A topic that stops cancels the promotion of the others, so it has the cause.
     topics.sort_by_key(|topic| topic.state != "stopped");
     for topic in topics {
-        // A failure would hide that the promotion still waits, and may fence the source later.
+        // Keep waiting for a topic that is not created yet. Failing here would hide that the
+        // promotion continues, and may later block writes on the source.
         let is_awaited = goal == Goal::Switched && mirror.phase == "promoting" && !topic.is_created();
         if is_awaited || !has_reached(topic, goal, waited)? {
             pending.push(topic);

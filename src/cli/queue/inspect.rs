@@ -15,7 +15,7 @@ use serde_json::json;
 
 /// The states of unfinished records in the HTTP API.
 const STATES: [&str; 7] = ["unread", "available", "locked", "delayed", "backing_off", "blocked", "dead_lettering"];
-const DEAD: &str = "dead_lettered";
+const DEAD_LETTERED: &str = "dead_lettered";
 /// Characters of a key or value in a table.
 const PREVIEW_CHARS: usize = 40;
 
@@ -25,7 +25,7 @@ pub struct InspectArguments {
     /// Queue name
     queue: String,
     /// List only the records in this state
-    #[arg(long, value_parser = PossibleValuesParser::new(STATES.into_iter().chain([DEAD])))]
+    #[arg(long, value_parser = PossibleValuesParser::new(STATES.into_iter().chain([DEAD_LETTERED])))]
     state: Option<String>,
     /// Maximum number of unfinished records, and of dead letters
     #[arg(short = 'n', long, default_value_t = 20, value_name = "N")]
@@ -70,7 +70,7 @@ pub fn run(arguments: &InspectArguments, address: &DualAddress, output: OutputAr
             records.extend(address.http.list_first::<UnfinishedRecord>(&path, max_records - records.len())?);
         }
     }
-    let letters_max = if is_selected(DEAD) { *max_records } else { 0 };
+    let letters_max = if is_selected(DEAD_LETTERED) { *max_records } else { 0 };
     let letters = address.http.list_first::<DeadLetterData>(&format!("{path}/dead-letters?{page}"), letters_max)?;
     found["dead_letters"] = json!(letters);
     found["partitions"] = json!(partitions);

@@ -125,7 +125,8 @@ pub fn receive(arguments: &ReceiveArguments, address: &DualAddress, output: Reco
     Ok(())
 }
 
-/// Also the array has one record on each line, so that `produce --input json` can read it.
+/// Prints one record on each line, also within the array of `--output json`, so that `produce
+/// --input json` can read it.
 fn print_json(records: &[Value], format: RecordFormat) -> Result<()> {
     let text = match format {
         RecordFormat::Jsonl => {
@@ -140,6 +141,7 @@ fn print_json(records: &[Value], format: RecordFormat) -> Result<()> {
     Ok(Results::new().write_all(text.as_bytes())?)
 }
 
+/// A record as a paragraph of text, with one field on each line.
 fn block(record: &ReceivedRecord, with_receipt: bool) -> String {
     let position = position(&record.topic_name, record.partition_id, record.offset);
     let [key, value] = contents(&record.key, &record.value, record.decoded.as_deref(), &position);

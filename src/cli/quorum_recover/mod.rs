@@ -24,6 +24,7 @@ use rookery_base::config::listeners::HostPort;
 use rookery_raft::ids::TopicId;
 use std::path::PathBuf;
 
+/// The flags that act on the running cluster.
 const ONLINE: [&str; 2] = ["adopt", "finish"];
 
 /// Recover a cluster that has lost a majority of its voters for good; this can lose data

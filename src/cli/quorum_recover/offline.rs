@@ -34,12 +34,13 @@ Start it, with a current voter in controller.quorum.voters. `rookery quorum add 
 
 /// Makes the node the only voter.
 pub async fn recover(arguments: &QuorumRecoverArguments, path: &Path) -> Result<()> {
-    let (mut directory, cluster_id) = quorum_recover::lock(path).map_err(flat)?;
-    if !arguments.dry_run && quorum_recover::resume(&mut directory).map_err(flat)? {
+    let (mut directory, cluster_id) = quorum_recover::lock(path).map_err(without_source)?;
+    if !arguments.dry_run && quorum_recover::resume(&mut directory).map_err(without_source)? {
         return report(arguments, &directory, RECOVERED);
     }
-    let me = directory.voter_id();
-    let mut stored = quorum_recover::read(&directory).map_err(flat)?;
+    let own_id = directory.voter_id();
+    let mut stored = quorum_recover::read(&directory).map_err(without_source)?;
+    // Without its formation, which is the cluster's first record, the log is empty.
     if stored.image.cluster.formation().is_none()
         && stored.skipped.is_none()
         && let Some(image) = quorum_recover::last_known(&directory)
@@ -50,20 +51,21 @@ pub async fn recover(arguments: &QuorumRecoverArguments, path: &Path) -> Result<
     if let Some(other) = stored.image.cluster.cluster_id().filter(|id| *id != cluster_id) {
         bail!("{} belongs to cluster {cluster_id}, but its metadata log to cluster {other}", path.display());
     }
-    let source = arguments.from.map_or(me.node_id, NodeId);
+    let source = arguments.from.map_or(own_id.node_id, NodeId);
+    // A repeated command: the log ends with a recovery that made this node the only voter.
     let is_unused = stored.image.cluster.history().recovery().is_some_and(|last| last.offset == stored.image.offset)
-        && stored.image.cluster.voters().iter().all(|voter| voter.id == me);
-    if is_unused && stored.skipped.is_none() && source == me.node_id && arguments.peer.is_none() {
+        && stored.image.cluster.voters().iter().all(|voter| voter.id == own_id);
+    if is_unused && stored.skipped.is_none() && source == own_id.node_id && arguments.peer.is_none() {
         return report(arguments, &directory, RECOVERED);
     }
 
     let survey = Survey::take(arguments, cluster_id, &stored.image).await?;
-    check_no_quorum(&survey, me, &stored.image)?;
-    if source != me.node_id {
+    check_no_quorum(&survey, own_id, &stored.image)?;
+    if source != own_id.node_id {
         stored.image = copy_image(&survey, source).await?;
         (stored.uncommitted, stored.skipped) = (0, None);
     } else if arguments.from.is_none() {
-        check_newest(&survey, me.node_id, &stored.image)?;
+        check_newest(&survey, own_id.node_id, &stored.image)?;
     }
     let image = &stored.image;
     let has_lost_id = stored.skipped.is_some() && image.cluster.cluster_id().is_none();
@@ -79,55 +81,56 @@ pub async fn recover(arguments: &QuorumRecoverArguments, path: &Path) -> Result<
         FeatureLevel::METADATA_7,
         image.features.level(FeatureLevel::METADATA_7.name)
     );
-    let address = arguments.peer.clone().or_else(|| stored_address(image, me.node_id));
+    let address = arguments.peer.clone().or_else(|| stored_address(image, own_id.node_id));
     let address = address.context("the metadata has no address for this node: pass --peer HOST:PORT")?;
 
-    let plan = Plan::new(me.node_id, address.clone(), source, &stored, &survivors(&survey, &directory, image));
+    let plan = Plan::new(own_id.node_id, address.clone(), source, &stored, &survivors(&survey, &directory, image));
     if arguments.dry_run {
         return arguments.output.show(&plan, || plan.lines().join("\n"));
     }
     arguments.confirm.ask_for_name(plan.lines(), "recover")?;
-    quorum_recover::rewrite(&mut directory, &stored, address, has_lost_id.then_some(cluster_id)).map_err(flat)?;
+    quorum_recover::rewrite(&mut directory, &stored, address, has_lost_id.then_some(cluster_id))
+        .map_err(without_source)?;
     report(arguments, &directory, if stored.skipped.is_some() { SALVAGED } else { RECOVERED })
 }
 
 /// Replaces the node's metadata log with an empty one.
 pub async fn join(arguments: &QuorumRecoverArguments, path: &Path) -> Result<()> {
-    let (mut directory, cluster_id) = quorum_recover::lock(path).map_err(flat)?;
-    let me = directory.voter_id();
+    let (mut directory, cluster_id) = quorum_recover::lock(path).map_err(without_source)?;
+    let own_id = directory.voter_id();
     let image = quorum_recover::last_known(&directory).unwrap_or_default();
     let survey = Survey::take(arguments, cluster_id, &image).await?;
     // The recovered node need not run: all survivors should be ready for the first elections.
-    let is_needed = match survey.states().find(|(_, state)| state.is_active_controller) {
+    let is_current_voter = match survey.states().find(|(_, state)| state.is_active_controller) {
         Some((id, MetadataState { recovered_at: None, .. })) => {
             bail!("node {id} is the active controller of a quorum that was not recovered: there is nothing to join")
         }
-        Some((_, state)) => state.voters.iter().any(|voter| voter.id == me),
+        Some((_, state)) => state.voters.iter().any(|voter| voter.id == own_id),
         None if running_voters(&survey, &image).len() * 2 > image.cluster.voters().len() => {
             bail!("a majority of this node's own quorum is running: there is nothing to join")
         }
-        None => matches!(image.cluster.voters(), [only] if only.id == me),
+        None => matches!(image.cluster.voters(), [only] if only.id == own_id),
     };
     ensure!(
-        !is_needed,
+        !is_current_voter,
         "node {} is a current voter, so it must keep its metadata log. If you recovered another node too, start only \
          that one, and repeat this command with --nodes and its peer address",
-        me.node_id
+        own_id.node_id
     );
     let loss = format!(
         "node {} gives up its metadata, which ends at offset {}; another controller must have been recovered",
-        me.node_id, image.offset
+        own_id.node_id, image.offset
     );
     if arguments.dry_run {
-        let plan = json!({ "node_id": me.node_id, "metadata_offset": image.offset });
+        let plan = json!({ "node_id": own_id.node_id, "metadata_offset": image.offset });
         return arguments.output.show(&plan, || loss);
     }
     arguments.confirm.ask([loss], "Join the recovered cluster?")?;
-    quorum_recover::admit(&mut directory, cluster_id).map_err(flat)?;
+    quorum_recover::admit(&mut directory, cluster_id).map_err(without_source)?;
     report(arguments, &directory, JOINED)
 }
 
-fn check_no_quorum(survey: &Survey, me: QuorumNodeId, image: &MetadataImage) -> Result<()> {
+fn check_no_quorum(survey: &Survey, own_id: QuorumNodeId, image: &MetadataImage) -> Result<()> {
     if let Some((id, state)) = survey.states().find(|(_, state)| state.is_active_controller) {
         let instead = match state.recovered_at > Some(image.offset) {
             true => "It was already recovered, so add --join",
@@ -136,7 +139,7 @@ fn check_no_quorum(survey: &Survey, me: QuorumNodeId, image: &MetadataImage) -> 
         bail!("the quorum is alive: node {id} is the active controller. {instead}");
     }
     let voters = image.cluster.voters();
-    let is_voter = voters.iter().any(|voter| voter.id == me);
+    let is_voter = voters.iter().any(|voter| voter.id == own_id);
     let running = running_voters(survey, image);
     ensure!(
         running.is_empty() || (running.len() + usize::from(is_voter)) * 2 <= voters.len(),
@@ -155,7 +158,7 @@ fn running_voters(survey: &Survey, image: &MetadataImage) -> Vec<NodeId> {
 /// Fails if a running node has metadata that `image` lacks, judged by its *stamp*, which identifies
 /// its last controller decision and the log before it. A broker keeps its metadata only in memory,
 /// so this is the last chance to use it.
-fn check_newest(survey: &Survey, me: NodeId, image: &MetadataImage) -> Result<()> {
+fn check_newest(survey: &Survey, own_id: NodeId, image: &MetadataImage) -> Result<()> {
     let is_missing = |state: &MetadataState| match state.stamp {
         Some(stamp) => matches!(image.cluster.history().ancestry(stamp), Ancestry::Ahead | Ancestry::Diverged),
         None => state.offset > image.offset,
@@ -163,7 +166,7 @@ fn check_newest(survey: &Survey, me: NodeId, image: &MetadataImage) -> Result<()
     match survey.states().filter(|(_, state)| is_missing(state)).max_by_key(|(_, state)| state.offset) {
         Some((id, state)) => bail!(
             "node {id} has metadata that this node lacks (it ends at offset {}, and here at {}): keep it with --from \
-             {id}, or discard it with --from {me}",
+             {id}, or discard it with --from {own_id}",
             state.offset,
             image.offset
         ),
@@ -187,12 +190,12 @@ fn stored_address(image: &MetadataImage, node: NodeId) -> Option<String> {
 
 /// This node and the running ones, unless the metadata knows them by another disk.
 fn survivors(survey: &Survey, directory: &DataDirectory, image: &MetadataImage) -> BTreeSet<NodeId> {
-    let me = QuorumNodeId { directory_id: directory.directory_id(), ..directory.voter_id() };
+    let own_id = QuorumNodeId { directory_id: directory.directory_id(), ..directory.voter_id() };
     let has_its_disk = |id: &QuorumNodeId| {
         image.cluster.broker(id.node_id).is_some_and(|broker| broker.directory_state(id.directory_id).is_some())
             || image.cluster.voters().iter().any(|voter| voter.id == *id)
     };
-    survey.running.values().map(|node| node.id).chain([me]).filter(has_its_disk).map(|id| id.node_id).collect()
+    survey.running.values().map(|node| node.id).chain([own_id]).filter(has_its_disk).map(|id| id.node_id).collect()
 }
 
 fn report(arguments: &QuorumRecoverArguments, directory: &DataDirectory, outcome: &str) -> Result<()> {
@@ -208,6 +211,6 @@ fn report(arguments: &QuorumRecoverArguments, directory: &DataDirectory, outcome
 }
 
 /// Keeps only the error's message. That includes its cause; as a source it would be printed twice.
-fn flat(error: RecoverError) -> anyhow::Error {
+fn without_source(error: RecoverError) -> anyhow::Error {
     anyhow!("{error}")
 }

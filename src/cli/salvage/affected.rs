@@ -74,7 +74,8 @@ impl Affected {
             return Ok(affected);
         };
         let topic = &*topic.name;
-        // The coordinator takes the election after a salvage for a hole at the end of its log.
+        // The transaction coordinator treats the election after a salvage as a hole at the end of
+        // its log.
         let is_end_certain =
             !lacks_commits && !log.loss.uncertain.contains(&Uncertainty::End) && topic != TRANSACTION_STATE_TOPIC;
         let hole_end = log.loss.lost.last().filter(|_| is_end_certain).map_or(i64::MAX, |lost| lost.end);

@@ -30,11 +30,14 @@ pub(super) type Throttle = BTreeMap<ConfigResource, Change>;
 pub(super) fn limit(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_second: u64) -> Throttle {
     let mut throttle = Throttle::new();
     let mut replicas: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for m in moves {
-        for broker in &m.adding {
+    for reassignment in moves {
+        for broker in &reassignment.adding {
             let rate = Change::Set(SmolStr::new(bytes_per_second.to_string()));
             throttle.insert(ConfigResource::broker(*broker), rate);
-            replicas.entry(&m.partition.topic).or_default().insert(format!("{}:{broker}", m.partition.partition));
+            replicas
+                .entry(&reassignment.partition.topic)
+                .or_default()
+                .insert(format!("{}:{broker}", reassignment.partition.partition));
         }
     }
     for (topic, mut arriving) in replicas.into_iter().filter(|(topic, _)| !is_internal(topic)) {
@@ -58,9 +61,10 @@ pub(super) fn limit(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_se
 /// skipped: they copy nothing, and cannot change their configs.
 pub(super) fn change(image: &MetadataImage, moves: &[ReplicaChange], bytes_per_second: u64) -> Throttle {
     let mut throttle = limit(image, moves, bytes_per_second);
-    let had = image.cluster.brokers().map(|b| ConfigResource::broker(b.id())).filter(|b| value(image, b).is_some());
+    let throttled_brokers =
+        image.cluster.brokers().map(|b| ConfigResource::broker(b.id())).filter(|b| value(image, b).is_some());
     let rate = Change::Set(SmolStr::new(bytes_per_second.to_string()));
-    throttle.extend(had.map(|broker| (broker, rate.clone())));
+    throttle.extend(throttled_brokers.map(|broker| (broker, rate.clone())));
     throttle.retain(|resource, _| can_change(image, resource));
     throttle
 }

@@ -51,6 +51,7 @@ pub async fn encode(caller: &Caller, topic: &str, mut records: Round) -> Result<
     let mut encoder = Encoder { caller: caller.clone(), topic: topic.to_owned(), growth_bytes: 0 };
     let probe = encoder.clone();
     let local = registry.local();
+    // The local copy of the registry suffices only if each schema is given by an id that it has.
     let knows_all = move || local.filter(|catalog| ids.iter().all(|id| id.is_some_and(|id| probe.knows(catalog, id))));
     let catalog = match registry.compute(Workload::Records, caller.into(), knows_all).await? {
         Some(local) => Ok(local),
@@ -84,8 +85,8 @@ struct Encoder {
 
 impl Encoder {
     fn knows(&self, catalog: &Catalog, id: i32) -> bool {
-        let own = topic_subject(&self.caller, &self.topic, Part::Value);
-        readable_version(&self.caller, catalog, &own, SchemaId::Number(id)).is_some()
+        let default_subject = topic_subject(&self.caller, &self.topic, Part::Value);
+        readable_version(&self.caller, catalog, &default_subject, SchemaId::Number(id)).is_some()
     }
 
     fn part(
@@ -131,22 +132,22 @@ impl Encoder {
 
     fn version(&self, catalog: &Catalog, part: Part, data: &ProduceRequestData) -> Result<StoredVersion, Problem> {
         let Self { caller, topic, .. } = self;
-        let own = topic_subject(caller, topic, part);
+        let default_subject = topic_subject(caller, topic, part);
         let name =
             || data.message.as_deref().ok_or_else(|| invalid(part, "message: this strategy needs a record name"));
         let mut subject = match (&data.subject, data.subject_name_strategy) {
-            (Some(subject), _) => Subject::parse_in(own.context(), subject),
-            (None, Some(SubjectNameStrategy::Record)) => Subject::new(own.context(), name()?),
+            (Some(subject), _) => Subject::parse_in(default_subject.context(), subject),
+            (None, Some(SubjectNameStrategy::Record)) => Subject::new(default_subject.context(), name()?),
             (None, Some(SubjectNameStrategy::TopicRecord)) => {
-                Subject::new(own.context(), &format!("{topic}-{}", name()?))
+                Subject::new(default_subject.context(), &format!("{topic}-{}", name()?))
             }
-            (None, Some(SubjectNameStrategy::Topic) | None) => own.clone(),
+            (None, Some(SubjectNameStrategy::Topic) | None) => default_subject.clone(),
         };
         if data.names_subject() {
             subject = read_subject(caller, &catalog.read(), &subject, Deleted::Include)?.subject;
         }
         // The same id means another schema in the context in which this topic is read.
-        if subject.context() != own.context() {
+        if subject.context() != default_subject.context() {
             let detail = "subject is not in the topic's context (confluent.schema.validation.context.name)";
             return Err(invalid(part, detail));
         }

@@ -30,12 +30,12 @@ fn topic_subject(caller: &Caller, topic: &str, part: Part) -> Subject {
     Subject::new(caller.image().schema_context(topic), &format!("{topic}-{}", part.name()))
 }
 
-/// A version with schema `id` that the caller may read, preferably in the subject `own`.
-fn readable_version(caller: &Caller, catalog: &Catalog, own: &Subject, id: SchemaId) -> Option<StoredVersion> {
+/// A version with schema `id` that the caller may read, preferably in the subject `preferred`.
+fn readable_version(caller: &Caller, catalog: &Catalog, preferred: &Subject, id: SchemaId) -> Option<StoredVersion> {
     let state = catalog.read();
-    let schema = state.schema(own.context(), id).filter(|schema| may_read_schema(caller, &state, schema))?;
+    let schema = state.schema(preferred.context(), id).filter(|schema| may_read_schema(caller, &state, schema))?;
     let uses = || state.uses(schema, Deleted::Include);
-    let mut versions = uses().filter(|version| version.subject == *own).chain(uses());
+    let mut versions = uses().filter(|version| version.subject == *preferred).chain(uses());
     versions.find(|version| may_read(caller, &state, version)).cloned()
 }
 

@@ -19,12 +19,15 @@ use rookery_protocol::messages::offset_for_leader_epoch::{OffsetForLeaderPartiti
 use rookery_raft::ids::{LeaderEpoch, TopicIdPartition, TopicPartition};
 use std::collections::BTreeMap;
 
-/// The attempts to store a cursor. A concurrent reader of it fences the write of its epoch.
+/// The attempts to store a cursor. If another request loads the cursor meanwhile, the write of its
+/// leader epoch fails with `FENCED_STATE_EPOCH`.
 const WRITE_ATTEMPTS: usize = 5;
 
 /// The cursors of one group.
 pub struct Cursors {
+    /// The caller, with the node's rights.
     node: Caller,
+    /// The id of the share group that stores the cursors.
     owner: String,
     stored: BTreeMap<TopicPartition, i64>,
 }

@@ -5,8 +5,9 @@
 //! order, because each is found through the next. It removes only topics that the queue created and
 //! that are named after it, and only if every coordinator confirms that no other group uses them.
 //!
-//! The redrive cursor stays with the dead-letter topic, so that a later queue of the same name is
-//! not offered the dead letters that were redriven.
+//! The redrive cursor, which records the dead letters that were delivered again (*redriven*), stays
+//! with the dead-letter topic, so that a later queue of the same name is not offered the dead
+//! letters that were redriven.
 
 use super::create::Steps;
 use super::{Scope, authorize_topic_id, existing_group, group_id};
@@ -124,8 +125,8 @@ pub async fn delete_queue(
         for name in &plan.deleted_topics {
             delete_topic(caller, named::topic(image, name)?.id).await?;
         }
-        let letters = dead_letter_topic(image, queue);
-        if !plan.kept_topics.iter().any(|kept| Some(kept.topic_name.as_str()) == letters) {
+        let dead_letters = dead_letter_topic(image, queue);
+        if !plan.kept_topics.iter().any(|kept| Some(kept.topic_name.as_str()) == dead_letters) {
             // A redrive has created this group as the node.
             delete_group(&caller.acting_as_node(), &format!("{CURSOR_PREFIX}{queue}")).await?;
         }
@@ -157,10 +158,10 @@ async fn plan(
     // Evidence: the queue's setup has recorded the id that CreateTopics returned to it.
     let created = queue_topics::created(image, queue);
     let mut plan = DeleteQueueResponse::default();
-    for (is_own, topic_name) in topics {
+    for (is_named_after_queue, topic_name) in topics {
         let reason = if keep_topics {
             Some("as requested".to_owned())
-        } else if !is_own || is_internal(&topic_name) {
+        } else if !is_named_after_queue || is_internal(&topic_name) {
             Some("it is not named after the queue".to_owned())
         } else if image.topics.id_of(&topic_name).is_none_or(|id| !created.contains(&id)) {
             Some("the queue did not create it, or did so before the upgrade to 0.5.0".to_owned())

@@ -82,8 +82,8 @@ pub async fn receive(
     // Refuse while nothing is locked, if slow clients hold the memory for responses.
     api.memory.take(BYTES_MAX / SHOWN_COST)?;
     let permit = (!request.wait.is_zero()).then(|| api.long_polls.try_acquire());
-    let is_crowded = matches!(permit, Some(Err(_)));
-    if is_crowded {
+    let is_at_poll_limit = matches!(permit, Some(Err(_)));
+    if is_at_poll_limit {
         request.wait = Duration::ZERO;
     }
     let received = match scope.caller.share_router()?.receive(request).await {
@@ -93,7 +93,7 @@ pub async fn receive(
         received => received?,
     };
     authorize_delivery(&scope, &received)?;
-    if is_crowded && received.is_empty() {
+    if is_at_poll_limit && received.is_empty() {
         metrics::counter!("rookery_admin_requests_refused_total").increment(1);
         let detail = format!(
             "no record is available, and this node has reached its limit of {} waiting receives: retry, or use \
@@ -103,7 +103,7 @@ pub async fn receive(
         let headers = [(header::CONNECTION, "close"), (header::RETRY_AFTER, "1")];
         return Ok((headers, Problem::new(StatusCode::TOO_MANY_REQUESTS, detail)).into_response());
     }
-    let close = is_crowded.then_some([(header::CONNECTION, "close")]);
+    let close = is_at_poll_limit.then_some([(header::CONNECTION, "close")]);
     Ok((close, respond(&api, &scope, received, decode).await?).into_response())
 }
 
@@ -147,10 +147,11 @@ async fn topic_ids(api: &Api, scope: &Scope, group: &str, names: Option<Vec<Stri
     };
     in_range("the number of topics", names.len(), 1..=TOPICS_MAX)?;
     names.iter().try_for_each(|name| authorize_read(&scope.caller, name))?;
-    if let Some(own) = queues::dead_letter_topic(&scope.image, group).filter(|own| names.iter().any(|name| name == own))
+    if let Some(dead_letters) = queues::dead_letter_topic(&scope.image, group)
+        .filter(|dead_letters| names.iter().any(|name| name == dead_letters))
     {
         return Err(Problem::bad_request(format!(
-            "topics: `{own}` is this group's dead-letter topic: use another group"
+            "topics: `{dead_letters}` is this group's dead-letter topic: use another group"
         )));
     }
     let ids = names.iter().map(|name| Ok(named::topic(&scope.image, name)?.id)).collect::<Result<_, Problem>>()?;

@@ -145,7 +145,7 @@ enum Action {
     Stop,
 }
 
-/// One result for each dead letter of a run.
+/// One result for each dead letter of a run: consecutive ones that get the same action.
 type Outcomes = Vec<Result<(), Problem>>;
 
 impl Step {
@@ -227,6 +227,7 @@ impl Step {
             return Ok(Action::Skip);
         }
         let topic_id = self.caller.image().topics.id_of(&origin.topic);
+        // Revived only if it is the same record in the same topic, which the group still consumes.
         if let Some(topic_id) = topic_id.filter(|current| origin.topic_id == Some(*current))
             && self.consumed.contains(&id)
             && let Some(source) = reader.record(&id, origin.offset).await?

@@ -128,14 +128,14 @@ impl Merger<'_> {
             }
         }
         let mut read_bytes = 0;
-        let mut shrink = if query.is_filtered() { (query.fetch_bytes / SMALL_FETCH_BYTES).max(1) } else { 1 };
+        let mut fetch_divisor = if query.is_filtered() { (query.fetch_bytes / SMALL_FETCH_BYTES).max(1) } else { 1 };
         while !queue.is_empty() {
             let kept_bytes = page.record_bytes + trim_buffers(&mut queue);
             let memory = RoundMemory { held: Mutex::new(&mut *held), bytes: AtomicUsize::new(kept_bytes) };
             let mut round = next_round(&mut queue);
             let mut reads = Vec::new();
             for scan in &mut round {
-                reads.push(self.read(scan, shrink, &memory));
+                reads.push(self.read(scan, fetch_divisor, &memory));
             }
             let results = join_all(reads).await;
             let mut matches = 0;
@@ -155,8 +155,9 @@ impl Merger<'_> {
                     }
                 }
             }
+            // Small fetches find too few matches, so the next rounds use the full size.
             if matches * READS_PER_ROUND < query.limit {
-                shrink = 1;
+                fetch_divisor = 1;
             }
             while let Some(mut first) = queue.first_entry() {
                 let Some(record) = first.get_mut().buffer.as_mut().and_then(|chunk| chunk.matches.pop_front()) else {

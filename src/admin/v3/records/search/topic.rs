@@ -79,6 +79,7 @@ impl TopicReader<'_> {
         cursor: &Cursor,
         seek: Option<Seek>,
     ) -> Result<PartitionResults<LogOffsets, TopicPartition>, ClientError> {
+        // A backward search includes its starting point, so the split comes just after it.
         let step = i64::from(cursor.order == RecordOrder::Newest);
         let mut starts = offsets_on(self.kafka, leader, &ids, EARLIEST, self.isolation).await?;
         let ends = offsets_on(self.kafka, leader, &ids, LATEST, self.isolation).await?;
