@@ -63,6 +63,7 @@ impl MirrorContext {
     pub fn new(parts: MirrorParts) -> Arc<Self> {
         let MirrorParts { config, metadata, pool, envelopes, clock, decompressors, audit, sasl } = parts;
         let node = config.node_id;
+        // Fetches get half, other responses an eighth, and state the rest. Groups are extra.
         let bytes = config.limits.memory.mirrors();
         let fetches = Pool::new("mirror_fetches", bytes / 2);
         let responses = Pool::above(64 << 10, "mirror_responses", bytes / 8);

@@ -9,14 +9,15 @@ pub struct LagSum {
     records: Option<i64>,
     seconds: Option<f64>,
     /// The offsets between the source's log start and its high watermark.
-    span: f64,
+    source_offsets: f64,
     /// How many records per second the lag shrinks.
-    gain: f64,
+    catch_up_rate: f64,
     bytes_per_second: f64,
 }
 
 impl LagSum {
-    pub const ZERO: Self = Self { records: Some(0), seconds: Some(0.0), span: 0.0, gain: 0.0, bytes_per_second: 0.0 };
+    pub const ZERO: Self =
+        Self { records: Some(0), seconds: Some(0.0), source_offsets: 0.0, catch_up_rate: 0.0, bytes_per_second: 0.0 };
 
     pub fn of_partition(progress: &PartitionProgress) -> Self {
         let bounds = progress.source_log_start.zip(progress.source_high_watermark);
@@ -25,8 +26,12 @@ impl LagSum {
             // The last known lag is a lower bound, but 0 would claim that nothing is missing.
             records: progress.lag_records.filter(|records| is_current || *records > 0),
             seconds: progress.lag_seconds,
-            span: bounds.map_or(0.0, |(start, end)| end.saturating_sub(start).max(0) as f64),
-            gain: if is_current { progress.records_per_second - progress.source_records_per_second } else { 0.0 },
+            source_offsets: bounds.map_or(0.0, |(start, end)| end.saturating_sub(start).max(0) as f64),
+            catch_up_rate: if is_current {
+                progress.records_per_second - progress.source_records_per_second
+            } else {
+                0.0
+            },
             bytes_per_second: progress.bytes_per_second,
         }
     }
@@ -37,8 +42,8 @@ impl LagSum {
         Self {
             records: lag.records,
             seconds: lag.seconds,
-            span: lag.progress.map_or(0.0, |share| records_over(1.0 - share)),
-            gain: lag.remaining_seconds.map_or(0.0, records_over),
+            source_offsets: lag.progress.map_or(0.0, |share| records_over(1.0 - share)),
+            catch_up_rate: lag.remaining_seconds.map_or(0.0, records_over),
             bytes_per_second: lag.bytes_per_second as f64,
         }
     }
@@ -47,8 +52,8 @@ impl LagSum {
         Self {
             records: self.records.zip(other.records).map(|(a, b)| a.saturating_add(b)),
             seconds: self.seconds.zip(other.seconds).map(|(a, b)| a.max(b)),
-            span: self.span + other.span,
-            gain: self.gain + other.gain,
+            source_offsets: self.source_offsets + other.source_offsets,
+            catch_up_rate: self.catch_up_rate + other.catch_up_rate,
             bytes_per_second: self.bytes_per_second + other.bytes_per_second,
         }
     }
@@ -58,9 +63,9 @@ impl LagSum {
             None => (None, None),
             Some(..=0) => (Some(1.0), Some(0.0)),
             Some(records) => (
-                (self.span > 0.0).then_some((1.0 - records as f64 / self.span).max(0.0)),
+                (self.source_offsets > 0.0).then_some((1.0 - records as f64 / self.source_offsets).max(0.0)),
                 // A rate that decays towards 0 gives no usable estimate.
-                (self.gain >= 0.01).then_some(records as f64 / self.gain),
+                (self.catch_up_rate >= 0.01).then_some(records as f64 / self.catch_up_rate),
             ),
         };
         let bytes_per_second = self.bytes_per_second as u64;
@@ -72,8 +77,13 @@ impl LagSum {
 mod tests {
     use super::*;
 
-    const COPYING: LagSum =
-        LagSum { records: Some(100), seconds: Some(3.0), span: 400.0, gain: 50.0, bytes_per_second: 9.0 };
+    const COPYING: LagSum = LagSum {
+        records: Some(100),
+        seconds: Some(3.0),
+        source_offsets: 400.0,
+        catch_up_rate: 50.0,
+        bytes_per_second: 9.0,
+    };
 
     #[test]
     fn one_unknown_partition_makes_the_sum_unknown() {
@@ -82,7 +92,7 @@ mod tests {
 
     #[test]
     fn the_remaining_time_includes_partitions_that_wait_for_their_turn() {
-        let waiting = LagSum { gain: 0.0, ..COPYING };
+        let waiting = LagSum { catch_up_rate: 0.0, ..COPYING };
         assert_eq!(waiting.lag().remaining_seconds, None);
         let lag = COPYING.and(waiting).lag();
         assert_eq!((lag.records, lag.progress, lag.remaining_seconds), (Some(200), Some(0.75), Some(4.0)));

@@ -52,6 +52,7 @@ impl MirrorView {
         let Self { name, image, mirror, report, .. } = self;
         let is_open = mirror.phase != MirrorPhase::Closed;
         let is_unlisted = is_open && !report.has_polled;
+        // Stopped topics are summed apart, so that the status can also show the lag without them.
         let mut running: Option<LagSum> = None;
         let mut stopped = (is_open && !report.uncreated.is_empty()).then(LagSum::default);
         let mut topics = BTreeMap::new();
@@ -118,7 +119,7 @@ impl MirrorView {
         let failure = partitions
             .iter()
             .find_map(|status| Some(format!("partition {}: {}", status.partition, status.error.as_ref()?)));
-        // `None` is the minimum.
+        // `None` sorts first, so one partition without a time leaves the topic without one.
         let caught_up_ms = ids(topic).map(|id| self.progress.get(&id)?.caught_up_ms).min().flatten();
         MirrorTopicStatus {
             name: topic.name.to_string(),

@@ -6,7 +6,7 @@ mod checks;
 mod tools;
 mod unit_tests;
 
-use rookery_base::config::definitions::{OWN, remark};
+use rookery_base::config::definitions::{OWN as ROOKERY_SETTINGS, remark};
 use rookery_protocol::messages::ApiKey;
 use rookery_protocol::versions;
 use rookery_raft::image::config_def::{
@@ -18,10 +18,10 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use tools::TOOLS;
 
-/// Set by `make fix`.
-const FIX: &str = "ROOKERY_FIX_DOCS";
+/// The environment variable with which `make fix` makes the test write the pages.
+const FIX_DOCS_VARIABLE: &str = "ROOKERY_FIX_DOCS";
 
-const HEAD: &str = "# Compatibility with Apache Kafka 4.4
+const REQUESTS_INTRO: &str = "# Compatibility with Apache Kafka 4.4
 
 `make fix` generates this page from tables in the code, and a test checks that it is current.
 [Settings](settings.md) lists the configs.
@@ -173,7 +173,7 @@ The coordinator compacts by copying the current records to the end. |
 | `__share_group_state` cannot be created. | The state of share groups is in `__consumer_offsets`. |
 ";
 
-const LOGGERS: &str = "
+const BROKER_LOGGERS_SECTION: &str = "
 ### Broker loggers
 
 The loggers are `root` and Rookery's modules instead of Java classes. A change edits the node's `log.level` until the
@@ -185,7 +185,7 @@ kafka-configs --bootstrap-server localhost:9092 --broker-logger 1 --alter --add-
 ```
 ";
 
-const DEFAULTS: &str = "
+const DIFFERENT_DEFAULTS_SECTION: &str = "
 ### Defaults that differ from Kafka
 
 | config | in Kafka | reason for the default above |
@@ -200,7 +200,7 @@ const DEFAULTS: &str = "
 | `max.connections`, `queued.max.request.bytes` | no limit | connections and requests stay within `memory.budget` |
 ";
 
-const COMMANDS: &str = "
+const TOOLS_INTRO: &str = "
 ## Command-line tools
 
 These are the programs in `bin/` of Kafka 4.4. Use `--bootstrap-server`: every broker forwards requests to the
@@ -210,7 +210,7 @@ controller. `--bootstrap-controller` does not work, because the controller liste
 |---|---|---|
 ";
 
-const TOPICS: &str = "# Settings
+const TOPIC_CONFIGS_INTRO: &str = "# Settings
 
 `make fix` generates this page from tables in the code, and a test checks that it is current. *Tested by* names the
 checks of `make test-clients` that use a config.
@@ -223,7 +223,7 @@ Every topic config of Kafka 4.4 can be set and changed at any time. Invalid valu
 |---|---|---|---|
 ";
 
-const BROKERS: &str = "
+const BROKER_CONFIGS_INTRO: &str = "
 ## Broker configs
 
 [Configuration](../operate/configuration.md) describes how files, unknown names and security settings are read. A
@@ -241,14 +241,14 @@ const BROKERS_WITHOUT_EFFECT: &str = "
 |---|---|
 ";
 
-const OTHERS: &str = "
+const ROOKERY_SETTINGS_INTRO: &str = "
 ### Settings that Kafka does not have
 
 | setting | default | description |
 |---|---|---|
 ";
 
-const GROUPS: &str = "
+const GROUP_CONFIGS_INTRO: &str = "
 ## Group and client metrics configs
 
 A group config overrides the broker config of the same name with the prefix `group.` ([groups](../develop/groups.md)).
@@ -265,61 +265,70 @@ The others can be set, described and listed, but have no effect.
 ";
 
 fn compatibility_page() -> String {
-    let mut out = HEAD.to_owned();
+    let mut out = REQUESTS_INTRO.to_owned();
     for key in ApiKey::ALL {
-        let row = versions::api(*key);
-        let here = row.map_or("–".to_owned(), |row| range(&row.offered));
-        let remark = if row.is_some() { difference(*key) } else { missing(*key) };
-        let (theirs, shown) = (range(&key.versions()), quoted(checks::of_request(*key)));
-        writeln!(out, "| {} | {} | {here} | {theirs} | {shown} | {remark} |", *key as i16, key.name())
-            .expect("into a string");
+        let supported = versions::api(*key);
+        let in_rookery = supported.map_or("–".to_owned(), |api| version_range(&api.offered));
+        let remark = if supported.is_some() { difference(*key) } else { why_unsupported(*key) };
+        let (in_kafka, tested_by) = (version_range(&key.versions()), quoted(checks::of_request(*key)));
+        writeln!(out, "| {} | {} | {in_rookery} | {in_kafka} | {tested_by} | {remark} |", *key as i16, key.name())
+            .expect("writing to a String cannot fail");
     }
     out += REQUEST_NOTES;
-    out += COMMANDS;
+    out += TOOLS_INTRO;
     for tool in TOOLS {
-        writeln!(out, "| `{}` | {} | {} |", tool.name, tool.here, quoted(tool.checks)).expect("into a string");
+        writeln!(out, "| `{}` | {} | {} |", tool.name, tool.status, quoted(tool.checks))
+            .expect("writing to a String cannot fail");
     }
-    out + LOGGERS
+    out + BROKER_LOGGERS_SECTION
 }
 
 fn settings_page() -> String {
-    let mut out = TOPICS.to_owned();
+    let mut out = TOPIC_CONFIGS_INTRO.to_owned();
     for def in TOPIC_CONFIGS {
-        let (what, shown) = (def.documentation(), quoted(checks::of_config(def.name)));
-        writeln!(out, "| `{}` | {} | {what} | {shown} |", def.name, default(def)).expect("into a string");
+        let (description, tested_by) = (def.documentation(), quoted(checks::of_config(def.name)));
+        writeln!(out, "| `{}` | {} | {description} | {tested_by} |", def.name, default_cell(def))
+            .expect("writing to a String cannot fail");
     }
-    out += BROKERS;
+    out += BROKER_CONFIGS_INTRO;
     for def in broker_configs() {
-        if let Effect::Does(what) = def.effect {
-            let live = if def.is_dynamic { "yes" } else { "" };
+        if let Effect::Does(description) = def.effect {
+            let dynamic = if def.is_dynamic { "yes" } else { "" };
             let remark = remark(def.name);
-            let shown = match unit_tests::of_config(def.name) {
+            let tested_by = match unit_tests::of_config(def.name) {
                 Some(_) => "a unit test".to_owned(),
                 None => quoted(checks::of_config(def.name)),
             };
-            writeln!(out, "| `{}` | {} | {live} | {what}{remark} | {shown} |", def.name, default(def))
-                .expect("into a string");
+            writeln!(
+                out,
+                "| `{}` | {} | {dynamic} | {description}{remark} | {tested_by} |",
+                def.name,
+                default_cell(def)
+            )
+            .expect("writing to a String cannot fail");
         }
     }
-    out += DEFAULTS;
+    out += DIFFERENT_DEFAULTS_SECTION;
     out += BROKERS_WITHOUT_EFFECT;
-    without_effect(&mut out, broker_configs());
-    out += OTHERS;
-    for def in OWN {
-        writeln!(out, "| `{}` | {} | {} |", def.name, default(def), def.documentation()).expect("into a string");
+    write_configs_without_effect(&mut out, broker_configs());
+    out += ROOKERY_SETTINGS_INTRO;
+    for def in ROOKERY_SETTINGS {
+        writeln!(out, "| `{}` | {} | {} |", def.name, default_cell(def), def.documentation())
+            .expect("writing to a String cannot fail");
     }
-    out += GROUPS;
+    out += GROUP_CONFIGS_INTRO;
     for def in GROUP_CONFIGS {
-        if let Effect::Does(what) = def.effect {
-            writeln!(out, "| `{}` | {} | {what} |", def.name, default(def)).expect("into a string");
+        if let Effect::Does(description) = def.effect {
+            writeln!(out, "| `{}` | {} | {description} |", def.name, default_cell(def))
+                .expect("writing to a String cannot fail");
         }
     }
     out += GROUPS_WITHOUT_EFFECT;
-    without_effect(&mut out, GROUP_CONFIGS.iter().chain(CLIENT_METRICS_CONFIGS));
+    write_configs_without_effect(&mut out, GROUP_CONFIGS.iter().chain(CLIENT_METRICS_CONFIGS));
     out
 }
 
-fn range(versions: &RangeInclusive<i16>) -> String {
+fn version_range(versions: &RangeInclusive<i16>) -> String {
     match (versions.start(), versions.end()) {
         (first, last) if first == last => first.to_string(),
         (first, last) => format!("{first}–{last}"),
@@ -330,7 +339,7 @@ fn quoted(names: &[&str]) -> String {
     names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-fn default(def: &ConfigDef) -> String {
+fn default_cell(def: &ConfigDef) -> String {
     match def.default {
         "" => "not set".to_owned(),
         value if value == i64::MAX.to_string() || value == i32::MAX.to_string() => "no limit".to_owned(),
@@ -338,7 +347,7 @@ fn default(def: &ConfigDef) -> String {
     }
 }
 
-fn without_effect<'d>(out: &mut String, configs: impl Iterator<Item = &'d ConfigDef>) {
+fn write_configs_without_effect<'d>(out: &mut String, configs: impl Iterator<Item = &'d ConfigDef>) {
     let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for def in configs {
         if let Effect::Nothing(why) = def.effect {
@@ -346,7 +355,7 @@ fn without_effect<'d>(out: &mut String, configs: impl Iterator<Item = &'d Config
         }
     }
     for (why, names) in by_reason {
-        writeln!(out, "| {why} | {} |", names.join(", ")).expect("into a string");
+        writeln!(out, "| {why} | {} |", names.join(", ")).expect("writing to a String cannot fail");
     }
 }
 
@@ -406,12 +415,20 @@ fn difference(key: ApiKey) -> &'static str {
 }
 
 /// Why a request is not supported yet.
-fn missing(key: ApiKey) -> &'static str {
-    match key as i16 {
-        71 | 72 => "no client metrics yet; Kafka also offers it only with a metrics plugin",
-        83..=87 => "not needed: brokers exchange the state of share groups on the peer listener",
-        93 => "no topology description plugins",
-        94 => "not needed: removing a voter leaves no registration behind",
+fn why_unsupported(key: ApiKey) -> &'static str {
+    match key {
+        ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => {
+            "no client metrics yet; Kafka also offers it only with a metrics plugin"
+        }
+        ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState
+        | ApiKey::ReadShareGroupStateSummary => {
+            "not needed: brokers exchange the state of share groups on the peer listener"
+        }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => "no topology description plugins",
+        ApiKey::UnregisterController => "not needed: removing a voter leaves no registration behind",
         _ => "not yet",
     }
 }
@@ -420,11 +437,11 @@ fn missing(key: ApiKey) -> &'static str {
 fn the_page_on_compatibility_is_what_the_tables_say() {
     for (page, text) in [("compatibility.md", compatibility_page()), ("settings.md", settings_page())] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference").join(page);
-        if std::env::var_os(FIX).is_some() {
+        if std::env::var_os(FIX_DOCS_VARIABLE).is_some() {
             std::fs::write(&path, &text).expect("the docs can be written");
         }
         let written = std::fs::read_to_string(&path).unwrap_or_default();
-        let differs = written.lines().zip(text.lines()).find(|(written, made)| written != made);
+        let differs = written.lines().zip(text.lines()).find(|(written, generated)| written != generated);
         assert!(written == text, "docs/reference/{page} is not up to date, `make fix` writes it: {differs:?}");
     }
 }

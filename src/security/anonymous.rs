@@ -43,6 +43,7 @@ impl AnonymousClients {
         let mut clients = self.0.lock();
         if !clients.contains_key(&source) {
             clients.retain(|_, presence| presence.is_recent(now));
+            // A full table drops the address, so that the client counts under "other addresses".
             source.1.take_if(|_| clients.len() >= ADDRESSES_MAX);
         }
         clients.entry(source.clone()).or_insert(Presence { connections: 0, last_seen: now }).connections += 1;

@@ -41,8 +41,8 @@ impl Call for CaptureGroups {
     const IS_REPEATABLE: bool = true;
     type Response = Captured;
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<Captured, TieringError> {
-        let groups = on.broker()?.groups.clone();
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<Captured, TieringError> {
+        let groups = tiering.broker()?.groups.clone();
         groups.capture_groups(self.partition, self.from).await.map_err(unavailable)
     }
 }
@@ -59,8 +59,8 @@ impl Call for ImportGroups {
     const TIMEOUT: Duration = CALL_TIMEOUT;
     type Response = ();
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<(), TieringError> {
-        let groups = on.broker()?.groups.clone();
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<(), TieringError> {
+        let groups = tiering.broker()?.groups.clone();
         groups.import_groups(self.partition, self.point, self.page).await.map_err(unavailable)
     }
 }

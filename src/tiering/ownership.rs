@@ -57,6 +57,7 @@ struct Check {
 struct Claimant {
     cluster_id: ClusterId,
     claimed: Option<Uuid>,
+    /// The id of a bucket whose claim an operator has ended.
     released: Option<Uuid>,
     rehearsal: bool,
 }
@@ -72,7 +73,7 @@ impl Claimant {
         })
     }
 
-    fn is(&self, owner: &Owner) -> bool {
+    fn is_owner(&self, owner: &Owner) -> bool {
         owner.cluster_id == self.cluster_id.to_string()
     }
 
@@ -89,7 +90,7 @@ impl Claimant {
             Some(owner) if self.released == Some(owner.bucket_id) => {
                 blocked(BucketState::ReadOnly, "the bucket was released: `rookery tiering take-over` claims it again")
             }
-            Some(owner) if !self.is(owner) => {
+            Some(owner) if !self.is_owner(owner) => {
                 let detail = match self.claimed {
                     Some(_) => ", which has taken it over or is the original of this copy",
                     None => ": choose another prefix, or restore that cluster with `rookery restore --from`",
@@ -219,7 +220,7 @@ pub(crate) async fn take_over(tiering: &Arc<Tiering>) -> Result<(), TieringError
     let recovered = owner::recover(bucket, &points::keys(tiering).await?).await?;
     let is_damaged = recovered.as_ref().is_some_and(|recovered| recovered.damage.is_some());
     let seen = match recovered.map(|recovered| recovered.owner) {
-        Some(owner) if claimant.claimed.map_or(claimant.is(&owner), |id| id == owner.bucket_id) => owner,
+        Some(owner) if claimant.claimed.map_or(claimant.is_owner(&owner), |id| id == owner.bucket_id) => owner,
         other => {
             let access = Claimant { released: None, ..claimant }.access(other.as_ref());
             return Err(TieringError::Refused(access.cause.unwrap_or_default()));
@@ -229,7 +230,8 @@ pub(crate) async fn take_over(tiering: &Arc<Tiering>) -> Result<(), TieringError
     if !has_used_it && claimable(tiering, claimant, Some(seen.clone())).await?.is_none() {
         return Err(TieringError::Refused(NOT_EMPTY.to_owned()));
     }
-    if !claimant.is(&seen) {
+    if !claimant.is_owner(&seen) {
+        // The *floor* is the oldest restore point that is kept. With one, a sweep may have run.
         if seen.floor.is_some() && !point::kept(bucket).await?.iter().any(|name| name.is_ancestor_of(&image)) {
             return Err(outdated("the owner has retired this cluster's restore point"));
         }

@@ -55,7 +55,7 @@ const PARTITION_BYTES: usize = 64;
 pub struct Points {
     state: Mutex<State>,
     /// Held for a whole round.
-    turn: tokio::sync::Mutex<()>,
+    round_lock: tokio::sync::Mutex<()>,
     requested: Notify,
     manifests: CheckedManifests,
     /// Held while a request reads points, each of which is as large as the metadata.
@@ -121,6 +121,8 @@ async fn schedule(tiering: &Arc<Tiering>) {
     }
 }
 
+/// Does whichever is due: imports a restored cluster's groups, resumes the schedule, or runs a
+/// round.
 async fn step(tiering: &Arc<Tiering>) -> Result<(), TieringError> {
     let points = &tiering.points;
     let image = tiering.image();
@@ -130,6 +132,7 @@ async fn step(tiering: &Arc<Tiering>) -> Result<(), TieringError> {
         *points.state.lock() = State::default();
         return Ok(());
     }
+    // A *rehearsal* is a restored cluster that only reads the bucket.
     if image.bucket_claim().is_none_or(|claim| claim.rehearsal) {
         *points.state.lock() = State::default();
         return Ok(());
@@ -141,7 +144,7 @@ async fn step(tiering: &Arc<Tiering>) -> Result<(), TieringError> {
         return Ok(());
     }
     let requested = points.requested.notified();
-    let Ok(_turn) = points.turn.try_lock() else { return Ok(()) };
+    let Ok(_turn) = points.round_lock.try_lock() else { return Ok(()) };
     tokio::select! {
         biased;
         () = requested => Ok(()),
@@ -192,7 +195,7 @@ pub async fn publish(tiering: &Arc<Tiering>) -> Result<RestorePointInfo, Tiering
             sleep(POLL).await;
         }
         // In this order, no scheduled round can start between the two.
-        let (_turn, ()) = join(points.turn.lock(), async { points.requested.notify_waiters() }).await;
+        let (_turn, ()) = join(points.round_lock.lock(), async { points.requested.notify_waiters() }).await;
         let is_requested = true;
         round(tiering, is_requested).await
     };
@@ -219,7 +222,8 @@ async fn round(tiering: &Arc<Tiering>, is_requested: bool) -> Result<RestorePoin
     let late = flushed.late_partitions();
     let mut incomplete = flushed.incomplete(&image);
     let abandoned = abandoned(&kept, &image);
-    // A sweep's floor stays a kept point, so without one of another history nothing is missing.
+    // A sweep keeps the restore point up to which it has deleted. So if no kept point is of another
+    // history, that history has deleted no manifest.
     if abandoned.is_some() {
         incomplete.extend(tiering.points.manifests.missing(&tiering.bucket, &image).await?);
     } else {
@@ -252,7 +256,8 @@ async fn round(tiering: &Arc<Tiering>, is_requested: bool) -> Result<RestorePoin
 
 /// The highest name that was ever used, and the kept points.
 ///
-/// Reads the owner after the list, so that a former owner cannot outrank its successor's era.
+/// Reads the owner after the list, so that a former owner never publishes a name that sorts above
+/// its successor's points.
 async fn list_as_owner(tiering: &Tiering) -> Result<(Option<PointName>, Vec<PointName>), TieringError> {
     let mut names = point::list(&tiering.bucket).await?;
     let cluster_id = tiering.metadata.cluster_id().map(|id| id.to_string());

@@ -58,6 +58,7 @@ struct Job {
 }
 
 impl Job {
+    /// The configs of the restored topic.
     fn configs(&self, tiering: &Tiering) -> BTreeMap<String, String> {
         let source = &*self.source.name;
         let effective = |config| tiering.config.topic_configs.text(&self.image, source, config);
@@ -66,7 +67,7 @@ impl Job {
         // Otherwise the records that retention has deleted would expire again before they are read.
         // A copy never keeps less than its source did: the controller refuses it instead.
         if self.name != source {
-            // The groups read the source.
+            // The groups for which retention waits read the original topic, not the copy.
             configs.remove(rookery_raft::image::retention_hold::HOLD_GROUPS);
             let current = tiering.image();
             for rule in RETENTION_RULES {
@@ -302,7 +303,7 @@ async fn copy(
     target: TopicIdPartition,
 ) -> Result<RemotePointer, TieringError> {
     points::check_writable(tiering)?;
-    // The sweep may delete objects whose generation is from before the reservation.
+    // The sweep of unused objects spares the copies only while their topic id is reserved.
     let image = tiering.image();
     if image.bucket_claim().and_then(|claim| claim.reserved_topic) != Some(target.topic_id) {
         return Err(TieringError::Unavailable("the new topic's id is not reserved".to_owned()));

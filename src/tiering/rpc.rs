@@ -29,7 +29,7 @@ pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
     const IS_REPEATABLE: bool = false;
     type Response: Serialize + DeserializeOwned + Send + 'static;
 
-    fn serve(self, on: Arc<Tiering>) -> impl Future<Output = Result<Self::Response, TieringError>> + Send;
+    fn serve(self, tiering: Arc<Tiering>) -> impl Future<Output = Result<Self::Response, TieringError>> + Send;
 }
 
 pub fn rpc<C: Call>() -> Rpc<C, Result<C::Response, TieringError>> {
@@ -88,8 +88,8 @@ impl Call for Flush {
     const IS_REPEATABLE: bool = true;
     type Response = Vec<FlushTarget>;
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<Self::Response, TieringError> {
-        let broker = on.broker()?;
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<Self::Response, TieringError> {
+        let broker = tiering.broker()?;
         on_disk(move || broker.uploader.flush(&self.partitions, self.is_requested)).await
     }
 }
@@ -104,8 +104,8 @@ impl Call for Publish {
     const TIMEOUT: Duration = Duration::from_secs(300);
     type Response = RestorePointInfo;
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<Self::Response, TieringError> {
-        as_controller(&on, points::publish(&on)).await
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<Self::Response, TieringError> {
+        as_controller(&tiering, points::publish(&tiering)).await
     }
 }
 
@@ -120,10 +120,10 @@ impl Call for ChangeOwner {
     const TIMEOUT: Duration = Duration::from_secs(120);
     type Response = ();
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<(), TieringError> {
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<(), TieringError> {
         match self {
-            Self::TakeOver => as_controller(&on, ownership::take_over(&on)).await,
-            Self::Release => as_controller(&on, ownership::release(&on)).await,
+            Self::TakeOver => as_controller(&tiering, ownership::take_over(&tiering)).await,
+            Self::Release => as_controller(&tiering, ownership::release(&tiering)).await,
         }
     }
 }
@@ -133,8 +133,8 @@ impl Call for RestoreTopic {
     const TIMEOUT: Duration = Duration::from_secs(600);
     type Response = RestoredTopic;
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<Self::Response, TieringError> {
-        as_controller(&on, restore_topic::restore(&on, self)).await
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<Self::Response, TieringError> {
+        as_controller(&tiering, restore_topic::restore(&tiering, self)).await
     }
 }
 

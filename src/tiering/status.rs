@@ -42,10 +42,10 @@ impl Call for ReadStatus {
     const IS_REPEATABLE: bool = true;
     type Response = NodeReport;
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<NodeReport, TieringError> {
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<NodeReport, TieringError> {
         on_disk(move || {
-            let mut report = on.report(self.topic);
-            report.node.restore_key_fingerprint = on.key_fingerprint();
+            let mut report = tiering.report(self.topic);
+            report.node.restore_key_fingerprint = tiering.key_fingerprint();
             report
         })
         .await
@@ -115,7 +115,7 @@ impl Tiering {
     /// This node's status. Visits each led partition, but does no I/O.
     pub(crate) fn report(&self, topic: Option<TopicId>) -> NodeReport {
         let image = self.image();
-        let note = |problems: &mut TieringProblems, id: TopicIdPartition, cause: Option<String>| {
+        let add_problem = |problems: &mut TieringProblems, id: TopicIdPartition, cause: Option<String>| {
             let Some(topic) = image.topics.by_id(id.topic_id) else { return };
             problems.count += 1;
             if problems.examples.len() < EXAMPLES_MAX {
@@ -142,25 +142,30 @@ impl Tiering {
                 add(&mut report.node.usage, partition.usage);
                 add(report.topics.entry(id.topic_id).or_default(), partition.usage);
                 if partition.error.is_some() {
-                    note(&mut report.node.failed_uploads, id, partition.error.clone());
+                    add_problem(&mut report.node.failed_uploads, id, partition.error.clone());
                 }
                 if pauses_compaction {
-                    note(&mut report.node.paused_compaction, id, partition.error.clone());
+                    add_problem(&mut report.node.paused_compaction, id, partition.error.clone());
                 }
                 if topic == Some(id.topic_id) {
                     report.partitions.push(partition);
                 }
             });
+            // The partitions whose local records stay, because the bucket has lost their objects.
             let mut held = broker.replicas.held_by_lost_objects();
             broker.uploader.report_losses(|id, object, cause| {
                 held.remove(&id);
                 lost.insert((id, object), cause);
             });
             for (id, cause) in held {
-                note(&mut report.node.damaged, id, Some(format!("{cause}; broker {} keeps its copy", self.node)));
+                add_problem(
+                    &mut report.node.damaged,
+                    id,
+                    Some(format!("{cause}; broker {} keeps its copy", self.node)),
+                );
             }
             for (id, cause) in broker.replicas.rebuilding() {
-                note(&mut report.node.rebuilding, id, cause);
+                add_problem(&mut report.node.rebuilding, id, cause);
             }
         }
         self.remote.retain_problems(|id| image.remote_pointer(id).copied());
@@ -169,7 +174,7 @@ impl Tiering {
             lost.insert((problem.partition, problem.object), cause);
         }
         for ((id, _), cause) in lost {
-            note(&mut report.node.damaged, id, Some(cause));
+            add_problem(&mut report.node.damaged, id, Some(cause));
         }
         if self.is_controller() {
             let mut points = self.points.status();

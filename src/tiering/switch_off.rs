@@ -33,11 +33,11 @@ impl Call for CountMissing {
     const IS_REPEATABLE: bool = true;
     type Response = BTreeMap<i32, i64>;
 
-    async fn serve(self, on: Arc<Tiering>) -> Result<Self::Response, TieringError> {
-        let lags = |_| TieringError::Unavailable(format!("the metadata of broker {} lags", on.node));
-        tokio::time::timeout(Self::TIMEOUT, on.metadata.applied(self.read_at)).await.map_err(lags)?;
-        let broker = on.broker()?;
-        let image = on.image();
+    async fn serve(self, tiering: Arc<Tiering>) -> Result<Self::Response, TieringError> {
+        let lag_error = |_| TieringError::Unavailable(format!("the metadata of broker {} lags", tiering.node));
+        tokio::time::timeout(Self::TIMEOUT, tiering.metadata.applied(self.read_at)).await.map_err(lag_error)?;
+        let broker = tiering.broker()?;
+        let image = tiering.image();
         let config = broker.replicas.topic_configs().tiering(&image, self.topic).filter(|_| !self.counts_all);
         let mut missing = BTreeMap::new();
         for partition in 0..image.topics.by_id(self.topic).map_or(0, |topic| topic.partitions.len() as i32) {

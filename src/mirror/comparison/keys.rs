@@ -54,6 +54,7 @@ impl Suspects {
         self.latest.remove(&hash(key));
     }
 
+    /// The lowest offset at which the logs disagree on the latest value of a suspect key.
     pub async fn first_difference(&mut self, comparison: &Comparison<'_>) -> Result<Option<Difference>, String> {
         let mut last_stable = [0; 2];
         let mut log_start = comparison.start;
@@ -62,7 +63,7 @@ impl Suspects {
             last_stable[side as usize] = reader.last_stable;
             log_start = log_start.max(reader.log_start);
         }
-        self.latest.retain(|_, latest| latest[0] != latest[1]);
+        self.latest.retain(|_, latest| latest[Side::Source as usize] != latest[Side::Local as usize]);
         // A cleaner also uses the records after the compared range.
         for side in [Side::Source, Side::Local] {
             let mut tail = comparison.stable_end..last_stable[side as usize];

@@ -79,6 +79,7 @@ pub(crate) struct Comparison<'a> {
 /// The state of one pass over both logs.
 struct Pass {
     is_first: bool,
+    /// The keys of records that only one log has, until compaction explains them.
     suspects: Suspects,
     /// By producer: the first batch of a transaction that only one side has aborted. It counts at
     /// its marker, because a failover aborts transactions that the source may still commit.
@@ -143,10 +144,11 @@ impl Comparison<'_> {
                 }
                 Pair::Only(side, read) => {
                     let offset = read.batch.base_offset();
-                    let other = if *side == Side::Source { pairs.local.last_stable } else { pairs.source.last_stable };
+                    let other_last_stable =
+                        if *side == Side::Source { pairs.local.last_stable } else { pairs.source.last_stable };
                     if is_stable && read.is_visible {
                         difference = self.suspect_keys(pass, *side, read).await?;
-                    } else if !is_stable && (0..=offset).contains(&other) {
+                    } else if !is_stable && (0..=offset).contains(&other_last_stable) {
                         // No cleaner passes the last stable offset.
                         difference = Some(Difference { offset, message: side.only("this batch") });
                     }
@@ -176,6 +178,7 @@ impl Comparison<'_> {
 }
 
 impl Pass {
+    /// Updates `disputed` and `orphaned`. Returns a difference once a dispute is final.
     fn track_transactions(&mut self, pair: &Pair) -> Option<Difference> {
         let (Pair::Same { local, .. } | Pair::Only(Side::Local, local)) = pair else { return None };
         let header = local.batch.header();

@@ -65,6 +65,7 @@ impl<'a> Pairs<'a> {
     }
 }
 
+/// Compares two batches whose offsets overlap.
 async fn overlapping(decompressors: &Decompressors, source: ReadBatch, local: ReadBatch) -> Result<Pair, String> {
     let (left, right) = (&source.batch, &local.batch);
     if without_epoch(left) == without_epoch(right) {
@@ -88,6 +89,7 @@ async fn overlapping(decompressors: &Decompressors, source: ReadBatch, local: Re
             return Ok(Pair::Conflict { offset: record.offset(left.header()) });
         }
     }
+    // The common records are equal. Only a cleaner explains that the bytes are not.
     if !is_complete(left) || !is_complete(right) || has_new_header(left.header(), right.header()) {
         Ok(Pair::Same { source, local, is_identical: false })
     } else {

@@ -25,7 +25,7 @@ const COMPARED_MAX: usize = 3;
 
 #[derive(Default)]
 pub(super) struct SourceWatch {
-    /// By topic and revision.
+    /// By topic and *revision*, the version of the topic's state in the mirror.
     topics: BTreeMap<(TopicId, i64), ExtraRecords>,
 }
 
@@ -43,14 +43,15 @@ impl SourceWatch {
         let mut topics = run.topics(|state| matches!(state, TopicState::Switched(_)));
         // The promotion of a reversed mirror has moved such a topic back.
         topics.retain(|topic| image.configs.topic(&topic.name, READ_ONLY) != Some("true"));
-        self.topics = topics.iter().filter_map(|topic| self.topics.remove_entry(&key(topic))).collect();
+        self.topics = topics.iter().filter_map(|topic| self.topics.remove_entry(&revision_key(topic))).collect();
         if let Err(error) = self.read(run, &topics).await {
             tracing::debug!(mirror = run.name, %error, "cannot check the source after the switch");
         }
         let mut findings = Vec::new();
         let mut written = BTreeMap::new();
         for topic in &topics {
-            let (Some(extra), TopicState::Switched(kind)) = (self.topics.get(&key(topic)), &topic.mirrored.state)
+            let (Some(extra), TopicState::Switched(kind)) =
+                (self.topics.get(&revision_key(topic)), &topic.mirrored.state)
             else {
                 continue;
             };
@@ -89,15 +90,16 @@ impl SourceWatch {
             // Partitions that were added here do not make it another topic.
             let has_other_id = topic.mirrored.source_topic_id.is_some_and(|id| id != listed.topic_id);
             if presence == Presence::Recreated && has_other_id {
-                self.topics.remove(&key(topic));
-            } else if !self.topics.get(&key(topic)).is_some_and(|extra| extra.came_from_here) {
+                self.topics.remove(&revision_key(topic));
+            } else if !self.topics.get(&revision_key(topic)).is_some_and(|extra| extra.came_from_here) {
                 let partitions: Vec<_> = listed.partitions.iter().map(|p| named(topic, p.partition_index)).collect();
                 all.extend_from_slice(&partitions);
                 watched.push((topic, partitions));
             }
         }
         let ends = run.source.offsets(&all, OffsetKind::HighWatermark).await;
-        // Only a closed mirror outlasts a whole reversal.
+        // Only a closed mirror can still be watching after the source has mirrored this cluster
+        // (`reverse`) and deleted those records. See `drop_emptied`.
         let probed: &[TopicPartition] = if is_closed { &all } else { &[] };
         let starts = run.source.offsets(probed, OffsetKind::Start).await;
         let mut empty = probed.to_vec();
@@ -105,7 +107,7 @@ impl SourceWatch {
             .retain(|key| matches!((starts.get(key), ends.get(key)), (Some(Ok(start)), Some(Ok(end))) if start == end));
         let local_ends = run.local.offsets(&empty, OffsetKind::LogEnd).await;
         for (topic, partitions) in watched {
-            let known = self.topics.entry(key(topic)).or_default();
+            let known = self.topics.entry(revision_key(topic)).or_default();
             let mut extra = known.clone();
             for named in &partitions {
                 let Some(Ok(end)) = ends.get(named) else { continue };
@@ -171,7 +173,7 @@ impl ExtraRecords {
     }
 }
 
-fn key(topic: &LocalTopic) -> (TopicId, i64) {
+fn revision_key(topic: &LocalTopic) -> (TopicId, i64) {
     (topic.id, topic.mirrored.revision)
 }
 

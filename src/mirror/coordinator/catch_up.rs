@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const RECORD_INTERVAL_MS_MAX: i64 = 600_000;
 
+/// The progress of each topic's first copy.
 #[derive(Default)]
 pub(super) struct CatchUp(Mutex<BTreeMap<TopicId, FirstCopy>>);
 
@@ -52,7 +53,7 @@ impl CatchUp {
         changes
     }
 
-    /// Forgets all other topics, and returns the findings about these.
+    /// Forgets all but `topics`, and returns a notice for each of them whose first copy is slow.
     pub fn retain(&self, topics: &[LocalTopic]) -> Vec<MirrorFinding> {
         let ids: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
         let mut copies = self.0.lock();

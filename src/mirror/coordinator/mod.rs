@@ -171,14 +171,15 @@ impl Coordinators {
 }
 
 impl RunningMirror {
+    /// Whether this task may continue: it still has the mirror's epoch, source and patterns.
     fn serves(&self, mirror: &Mirror) -> bool {
-        fn fixed(spec: &MirrorSpec) -> [&Vec<String>; 5] {
+        fn restart_settings(spec: &MirrorSpec) -> [&Vec<String>; 5] {
             [&spec.source, &spec.topics, &spec.exclude_topics, &spec.groups, &spec.exclude_groups]
         }
         let run = &self.task.run;
         mirror.coordinator == Some(run.ctx.node)
             && mirror.coordinator_epoch == run.epoch
-            && fixed(&mirror.spec) == fixed(&self.spec)
+            && restart_settings(&mirror.spec) == restart_settings(&self.spec)
             && !self.handle.is_finished()
     }
 }

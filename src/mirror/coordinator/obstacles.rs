@@ -57,7 +57,8 @@ impl Obstacles {
         for topic in topics {
             let waiting_for = self.by_topic.get(&topic.name).unwrap_or(&self.shared).first().cloned();
             let note = TopicNote { waiting_for, ..Default::default() };
-            // With the round's revision, so that a cancelled promotion leaves no note.
+            // The note is valid only for this version of the topic's state, so a cancelled
+            // promotion leaves no note.
             observations.notes.insert(topic.id, (topic.mirrored.revision, note));
         }
     }
@@ -96,6 +97,7 @@ pub(super) async fn list(run: &MirrorRun, names: Option<&[String]>) -> Result<Li
     listing.map_err(|error| Obstacles::shared([format!("the source ({error}); if it is lost, use `failover`")]))
 }
 
+/// The topics that the source lacks, has recreated or has given more partitions.
 pub(super) fn presence(listing: &Listing, topics: &[LocalTopic]) -> Obstacles {
     Obstacles::of(topics, |topic| match listing.presence(topic) {
         Presence::Same => Ok(()),

@@ -30,8 +30,8 @@ pub(super) async fn run(
     let unknown = |name| MirrorError::NotFound(format!("mirror {} has no topic {}", run.name, printable(name)));
     let named = names.iter().map(|name| ids.get(name).copied().ok_or_else(|| unknown(name)));
     let named = named.collect::<Result<BTreeSet<_>, _>>()?;
-    let joined = run.ctx.image().mirrors().promoted_with(&run.name, &named);
-    topics.retain(|topic| names.is_empty() || named.contains(&topic.id) || joined.contains(&topic.id));
+    let promoted_together = run.ctx.image().mirrors().promoted_with(&run.name, &named);
+    topics.retain(|topic| names.is_empty() || named.contains(&topic.id) || promoted_together.contains(&topic.id));
 
     let mut findings = Vec::new();
     let mut switching = Vec::new();
@@ -52,6 +52,7 @@ pub(super) async fn run(
         }
     }
     findings.extend(check_promotion_size(switching.len()).err().map(|why| problem("source", &run.name, why)));
+    // Whether the promotion covers the whole mirror.
     let is_whole = match run.ctx.mirror(&run.name)?.phase {
         MirrorPhase::Active | MirrorPhase::Paused => names.is_empty(),
         MirrorPhase::Promoting { .. } => true,

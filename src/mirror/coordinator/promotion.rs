@@ -39,7 +39,7 @@ const FENCED_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Promotions {
-    /// By the topics and their revisions.
+    /// By the topics and their *revisions*, the versions of their states.
     attempts: BTreeMap<Vec<(TopicId, i64)>, Attempt>,
 }
 
@@ -83,6 +83,7 @@ impl Attempt {
         }
     }
 
+    /// An error for the status once the source has been fenced for `FENCED_TIME_MAX`.
     fn overdue(&self, topics: &[LocalTopic]) -> Option<MirrorFinding> {
         self.fenced_at.filter(|at| at.elapsed() >= FENCED_TIME_MAX)?;
         let message = "neither cluster accepts writes while the promotion waits; remove the cause in the status, or \
@@ -90,6 +91,7 @@ impl Attempt {
         Some(problem("topic", listed(&names_of(topics)), message))
     }
 
+    /// Runs the steps of the module doc, up to the first that has an obstacle.
     async fn advance(
         &mut self,
         task: &MirrorTask,
@@ -108,6 +110,7 @@ impl Attempt {
             let (checked, quiet) =
                 join(self.check_obstacles(task, topics, &steps), begin_quiet(run, topics, &steps)).await;
             previous = quiet;
+            // The longer an attempt has been blocked, the less often it is checked.
             if checked.is_err() {
                 self.not_before = Instant::now() + (self.began.elapsed() / 10).min(CHECK_PAUSE_MAX);
             }
@@ -151,6 +154,7 @@ impl Attempt {
         open.into_result()
     }
 
+    /// Step 4: the source's log ends have stayed the same, and the copy has reached them.
     async fn require_quiet(
         &mut self,
         run: &MirrorRun,

@@ -55,7 +55,7 @@ pub enum Origin {
     Return,
 }
 
-/// What the tasks of a run have last seen. See [`CoordinatorReport`] for the fields.
+/// What the coordinator's tasks have last seen. See [`CoordinatorReport`] for the fields.
 #[derive(Default)]
 pub struct Observations {
     pub has_polled: bool,
@@ -64,7 +64,7 @@ pub struct Observations {
     /// Whether the last poll has shown that `_schemas` does not remain to be created.
     pub are_schemas_settled: bool,
     pub acls_failing_since: Option<Instant>,
-    /// Each with the topic's revision.
+    /// Each with the *revision* (the version of the topic's state) that it applies to.
     pub notes: BTreeMap<TopicId, (i64, TopicNote)>,
     /// Why a topic's partitions or configs could not be updated.
     pub topic_errors: BTreeMap<TopicId, String>,

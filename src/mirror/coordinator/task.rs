@@ -100,9 +100,11 @@ impl MirrorTask {
     /// promotion.
     pub async fn sync_security(&self) -> Result<(), MirrorError> {
         let _guard = self.quota_lock.lock().await;
-        join(acls::sync(&self.run), quotas::sync(&self.run)).await.0
+        let (acls_copied, ()) = join(acls::sync(&self.run), quotas::sync(&self.run)).await;
+        acls_copied
     }
 
+    /// Wakes the other loops when the mirror's spec, its phase or a topic's state changes.
     async fn publish_changes(&self, changes: &watch::Sender<()>) {
         let name = &self.run.name;
         let mut images = self.run.ctx.images();
@@ -136,11 +138,13 @@ impl MirrorTask {
         }
     }
 
+    /// Whether a promotion of the whole mirror has made every topic writable.
     fn is_closable(&self) -> bool {
         self.run.mirror().is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }))
             && self.run.topics(|state| state.is_mirrored()).is_empty()
     }
 
+    /// Ends such a promotion after a last copy of ACLs and users. The error says what it waits for.
     async fn close(&self, poll_error: Option<String>) -> Result<(), MirrorFinding> {
         let name = &self.run.name;
         let waiting = |what: String| notice("source", name, format!("the promotion waits for {what}"));

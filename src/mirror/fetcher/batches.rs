@@ -70,6 +70,7 @@ pub fn whole_batch(records: &[u8]) -> Result<RecordBatchHeader, BatchError> {
 pub fn have_same_origin(a: &RecordBatchHeader, b: &RecordBatchHeader) -> bool {
     let identity =
         |h: &RecordBatchHeader| (h.base_offset, h.last_offset_delta, h.producer_id, h.producer_epoch, h.base_sequence);
+    // Compaction only removes records, so it can lower a batch's greatest timestamp, not raise it.
     let has_all_records = |h: &RecordBatchHeader| h.records_count > h.last_offset_delta;
     identity(a) == identity(b)
         && match (has_all_records(a), has_all_records(b)) {

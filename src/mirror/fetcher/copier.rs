@@ -95,6 +95,7 @@ impl Copier {
             is_first_copy: is_new_topic && self.leader_partition.tracker.lock().complete_at.is_none(),
             local_retention: self.shared.spec.local_retention,
             is_compacted: image.is_compacted(&self.leader_partition.topic),
+            // Kafka Streams deletes the records of its repartition topics once it has read them.
             is_purged: !self.shared.spec.local_retention && self.leader_partition.topic.ends_with("-repartition"),
         }
     }
@@ -112,6 +113,7 @@ impl Copier {
         Some(FetchPosition { offset, leader_epoch: self.route.leader.epoch, max_bytes: bytes as i32 })
     }
 
+    /// Applies the partition's part of a fetch response. For `is_alone`, see [`PartitionResponse`].
     pub fn receive(
         &mut self,
         data: PartitionData,
@@ -165,6 +167,7 @@ impl Copier {
         Ok(outcome)
     }
 
+    /// Whether the local leader epoch has yet to be raised above the source's.
     pub fn must_reserve_epochs(&self, image: &MetadataImage) -> bool {
         image.must_reserve_epochs(self.leader_partition.id, self.route.leader.epoch)
     }
@@ -211,7 +214,8 @@ impl Copier {
         delay.map(Ok).boxed()
     }
 
-    /// Updates the tracker. `sent_at` is the time of a request that has confirmed the source's end.
+    /// Updates the partition's lag tracker. `sent_at` is the time of a request that has confirmed
+    /// the source's end.
     pub fn publish(&self, sent_at: Option<Duration>) {
         // A log that has restarted empty has caught up only once its followers have restarted too.
         let high_watermark =
@@ -236,6 +240,7 @@ impl Copier {
         (start > self.leader_partition.replica.log().offsets().log_start).then_some(start)
     }
 
+    /// Stops the topic if the source may have removed tombstones that this log has not copied.
     fn check_tombstones(&self, image: &MetadataImage, now: Duration) -> Result<(), CopyError> {
         let ctx = &self.shared.ctx;
         let stored_ms = image.mirrors().topic(self.leader_partition.id.topic_id).and_then(|topic| topic.caught_up_ms);
@@ -311,6 +316,7 @@ impl Copier {
         Ok(outcome)
     }
 
+    /// Moves the log end to `end`, across offsets that the source no longer has.
     fn fill(&mut self, end: i64) -> Result<(), CopyError> {
         let appended = self.leader_partition.replica.append_mirrored_gap(
             end,

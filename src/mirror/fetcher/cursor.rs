@@ -53,6 +53,7 @@ pub struct SourceLog {
 #[derive(Clone, Copy, Default)]
 pub struct Rules<'a> {
     pub epochs: &'a [SourceEpoch],
+    /// The source's log start at the last resync. A gap below it is no new loss.
     pub resume_offset: i64,
     /// The partition has not caught up since it was created or resynced.
     pub is_first_copy: bool,
@@ -168,6 +169,7 @@ impl Cursor {
         self.high_watermark = None;
     }
 
+    /// Compares the logs' offsets and epochs, and chooses the next phase.
     pub fn validate(
         &mut self,
         local: LocalLog,
@@ -178,23 +180,23 @@ impl Cursor {
         self.invalidate();
         self.log_end = local.end;
         let common = local.last_batch.filter(|last| last.next_offset() > source.start);
-        let is_unprovable = local.last_batch.is_some() && common.is_none();
+        let has_no_common_batch = local.last_batch.is_some() && common.is_none();
         if let Some(copied) = epoch_at(rules.epochs, local.end - 1)
             && (0..copied).contains(&source.leader_epoch)
-            && (source.end < local.end || is_unprovable)
+            && (source.end < local.end || has_no_common_batch)
         {
             let message = format!(
                 "the source's leader has epoch {}, but records of epoch {copied} were copied: the broker is stale, \
                  or the source was restored or recreated",
                 source.leader_epoch
             );
-            return Err(self.suspect(StopCause::Diverged, message, now, CONFIRM_OLD_EPOCH_AFTER));
+            return Err(self.stop_if_confirmed(StopCause::Diverged, message, now, CONFIRM_OLD_EPOCH_AFTER));
         }
         let truncated_at =
             source.epoch_end.filter(|end| local.last_batch.is_some_and(|last| *end < last.next_offset()));
         if let Some(end) = truncated_at.or((source.end < local.end).then_some(source.end)) {
             let message = format!("the source was truncated to offset {end}, but the copy ends at {}", local.end);
-            return Err(self.suspect(StopCause::Diverged, message, now, CONFIRM_AFTER));
+            return Err(self.stop_if_confirmed(StopCause::Diverged, message, now, CONFIRM_AFTER));
         }
         // A first copy reads the records that retention deletes next. Starting over gives the same
         // log as a mirror that was created later, unless local retention keeps the earlier records.
@@ -202,7 +204,7 @@ impl Cursor {
         if source.start > local.end.max(rules.resume_offset) && !is_new && !rules.is_purged {
             let message =
                 format!("the source deleted offsets {} to {} before they were copied", local.end, source.start - 1);
-            return Err(self.suspect(StopCause::RecordsLost, message, now, CONFIRM_AFTER));
+            return Err(self.stop_if_confirmed(StopCause::RecordsLost, message, now, CONFIRM_AFTER));
         }
         match common {
             Some(last) => self.phase = Phase::Comparing(last),
@@ -211,6 +213,7 @@ impl Cursor {
         Ok(())
     }
 
+    /// Decides what a response means for the local log.
     pub fn fetched(&mut self, fetched: &PartitionResponse, rules: Rules<'_>, now: Duration) -> Result<Step, CopyError> {
         let (offset, needed) = match self.phase {
             Phase::Unvalidated => return Ok(Step::Nothing),
@@ -283,11 +286,11 @@ impl Cursor {
 
     fn compare(&mut self, last: &RecordBatchHeader, batch: Bytes, now: Duration) -> Result<(), CopyError> {
         let checked = RecordBatch::parse(batch).and_then(|batch| batch.check().map(|()| *batch.header()));
-        let theirs = checked.map_err(|error| self.invalid_batch(error))?;
-        let is_gap = theirs.base_offset > last.last_offset() || is_filler(&theirs) || is_filler(last);
-        if !is_gap && !have_same_origin(last, &theirs) {
+        let source_header = checked.map_err(|error| self.invalid_batch(error))?;
+        let is_gap = source_header.base_offset > last.last_offset() || is_filler(&source_header) || is_filler(last);
+        if !is_gap && !have_same_origin(last, &source_header) {
             let message = format!("the source has a different batch at offset {}", last.last_offset());
-            return Err(self.suspect(StopCause::Diverged, message, now, CONFIRM_AFTER));
+            return Err(self.stop_if_confirmed(StopCause::Diverged, message, now, CONFIRM_AFTER));
         }
         self.copy_from(self.log_end);
         Ok(())
@@ -316,7 +319,8 @@ impl Cursor {
         self.mismatch = Evidence::default();
     }
 
-    fn suspect(&mut self, cause: StopCause, message: String, now: Duration, after: Duration) -> CopyError {
+    /// Stops the topic once a mismatch has repeated and lasted for `after`. Until then it retries.
+    fn stop_if_confirmed(&mut self, cause: StopCause, message: String, now: Duration, after: Duration) -> CopyError {
         if self.mismatch.confirms(now, after) { CopyError::Stop(cause, message) } else { CopyError::Source(message) }
     }
 

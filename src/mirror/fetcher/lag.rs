@@ -75,6 +75,7 @@ impl LagTracker {
         while self.samples.back().is_some_and(|last| last.source_end >= source_end) {
             self.samples.pop_back();
         }
+        // Drops the sample whose neighbours are closest in time, which costs the least precision.
         if self.samples.len() == SAMPLES_MAX {
             let span = |index: &usize| self.samples[index + 1].at.saturating_sub(self.samples[index - 1].at);
             let densest = (1..SAMPLES_MAX - 1).min_by_key(span).unwrap_or(1);
@@ -89,6 +90,7 @@ impl LagTracker {
         self.last_timestamp_ms = self.last_timestamp_ms.max((timestamp_ms > 0).then_some(timestamp_ms));
     }
 
+    /// Advances `complete_at` to the newest sample that the local high watermark has reached.
     pub fn committed(&mut self, high_watermark: i64) {
         while self.samples.front().is_some_and(|first| first.source_end <= high_watermark) {
             self.complete_at = self.samples.pop_front().map(|sample| sample.at);

@@ -76,6 +76,7 @@ struct LeaderPartition {
     topic: TopicName,
     source_topic_id: Option<Uuid>,
     leader_epoch: LeaderEpoch,
+    /// The version of the topic's state in the mirror.
     revision: i64,
     replica: Arc<Partition>,
     tracker: Arc<Mutex<LagTracker>>,

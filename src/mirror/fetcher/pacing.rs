@@ -69,6 +69,7 @@ pub async fn committed(replica: Arc<Partition>, leader_epoch: LeaderEpoch, offse
     }
 }
 
+/// One append to a local log, which is committed once the high watermark reaches `end`.
 #[derive(Clone)]
 pub struct Append {
     pub replica: Arc<Partition>,

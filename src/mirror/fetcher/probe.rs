@@ -18,11 +18,13 @@ use tokio::time::timeout;
 /// From this version on, a consumer's permissions suffice for OffsetForLeaderEpoch.
 const CONSUMER_EPOCHS_VERSION: i16 = 3;
 
+/// One source partition to ask about.
 #[derive(Clone)]
 pub struct Probe {
     pub topic: SmolStr,
     pub partition: i32,
     pub leader_epoch: i32,
+    /// The source's leader epoch of the last copied batch.
     pub copied_epoch: Option<i32>,
 }
 
@@ -56,6 +58,7 @@ pub async fn source_logs(
 ) -> Result<Vec<Result<SourceLog, ClientError>>, MirrorError> {
     let starts = list_offsets(connection, probes, EARLIEST).await?;
     let copied_ends = epoch_ends(connection, probes, |probe| probe.copied_epoch).await?;
+    // The end of the current epoch is the log end. ListOffsets gives only the high watermark.
     let mut ends = epoch_ends(connection, probes, |probe| Some(probe.leader_epoch)).await?;
     let without_epochs: Vec<Probe> = probes.iter().filter(|probe| ends.of(probe) == Ok(None)).cloned().collect();
     if !without_epochs.is_empty() {

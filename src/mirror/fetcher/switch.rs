@@ -16,6 +16,7 @@ pub(super) async fn run(leader_partition: LeaderPartition, reporter: Reporter) {
     }
 }
 
+/// *Seals* the log: reports its final end to the controller, until no transaction is open.
 async fn seal(leader_partition: &LeaderPartition, reporter: &Reporter) -> Result<(), String> {
     let mut backoff = BACKOFF;
     loop {

@@ -267,6 +267,7 @@ impl Worker {
         let response = send(connection, &request, version).await?;
         let elapsed = self.now().saturating_sub(sent_at);
         self.limit.completed(max_bytes, elapsed);
+        // Epoch 0 marks a full request. After an error in any other, the next one is full.
         if request.session_epoch == 0 {
             self.full_request_at = sent_at;
         } else if response.error_code != 0 {
@@ -333,6 +334,8 @@ impl Worker {
         }
         let first_served = order.iter().position(|id| received.get(id).is_some_and(has_records));
         if !is_alone && self.unserved.is_empty() {
+            // The source owes a batch only to the first partition with records, so the partitions
+            // up to the first one served have had their turn.
             let in_turn = &order[..first_served.map_or(order.len(), |index| index + 1)];
             let is_unserved = |id: &TopicIdPartition| {
                 received.get(id).zip(self.copiers[id].fetch_position()).is_some_and(|(data, position)| {

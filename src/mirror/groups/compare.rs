@@ -124,18 +124,21 @@ async fn compare(run: &MirrorRun, topics: &BTreeSet<&str>) -> Result<Comparison,
     for (id, group) in &source.groups {
         let copy = local.groups.get(id).filter(|copy| copy.is_share == group.is_share);
         for (partition, offset) in &group.offsets {
-            let here = copy.and_then(|copy| copy.offsets.get(partition));
-            let has_moved = group.is_empty && here.is_some() && copy.is_some_and(|copy| copy.uses(&partition.topic));
+            let local_copy = copy.and_then(|copy| copy.offsets.get(partition));
+            let has_moved =
+                group.is_empty && local_copy.is_some() && copy.is_some_and(|copy| copy.uses(&partition.topic));
             let end = ends.get(partition).and_then(|end| end.as_ref().ok()).copied();
-            let difference = difference(partition, offset, end, here).filter(|_| !has_moved);
+            let difference = difference(partition, offset, end, local_copy).filter(|_| !has_moved);
             found.offsets.extend(difference.map(|difference| ((id.clone(), partition.clone()), difference)));
         }
     }
     let configs = configs::read(&run.ctx.group_memory, &run.source, &run.selection, &source, BTreeSet::new()).await?;
     let image = run.ctx.image();
     for (id, configs) in &configs.by_group {
-        let here = image.configs.of(&of_group(id));
-        for (name, value) in configs.iter().filter(|(name, value)| here.and_then(|c| c.get(*name)) != Some(*value)) {
+        let local_copy = image.configs.of(&of_group(id));
+        for (name, value) in
+            configs.iter().filter(|(name, value)| local_copy.and_then(|c| c.get(*name)) != Some(*value))
+        {
             found.configs.insert(problem("group", id, format!("{name} is {} only on the source", printable(value))));
         }
     }

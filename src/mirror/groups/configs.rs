@@ -2,6 +2,8 @@
 //!
 //! The mirror changes or removes only a config that it has set, which the metadata records as
 //! `NAME:GROUP`. A different local value stays, and is reported.
+//!
+//! A queue can *hold* a topic: retention then waits for its unfinished records (see `holds`).
 
 use super::holds;
 use super::reading::{ENTRY_BYTES, GROUPS_PER_REQUEST, Groups, ReadBudget};
@@ -22,6 +24,7 @@ use rookery_raft::mirror::{CoordinatorChange, CopiedEntry};
 use rookery_raft::record::{ConfigResourceType, FeatureLevel};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The value of Kafka's `ConfigSource` for a config that is set on the group.
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
 const HOLD_NEEDS_UPGRADE: &str =
     "retention here does not wait for its unfinished records until you run `rookery cluster finalize-upgrade`";
@@ -168,6 +171,7 @@ fn owned_configs(run: &MirrorRun) -> BTreeMap<String, BTreeSet<String>> {
     owned
 }
 
+/// The change that records, or forgets, that the mirror has set a config.
 fn copied(group: &str, name: &str, exists: bool) -> CoordinatorChange {
     CoordinatorChange::Copied { entry: CopiedEntry::GroupConfig(format!("{name}:{group}")), exists }
 }

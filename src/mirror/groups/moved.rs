@@ -40,7 +40,7 @@ impl MovedGroups {
     /// Takes the groups that have moved out of the conflicts, and returns them.
     pub fn extract(&mut self, snapshot: &Snapshot, outcome: &mut Outcome) -> BTreeSet<GroupId> {
         if outcome.failure.is_none() {
-            self.note_stored(snapshot, outcome);
+            self.record_stored_topics(snapshot, outcome);
         }
         let mut moved = BTreeSet::new();
         outcome.conflicts.retain_mut(|(id, topic, conflict)| {
@@ -58,13 +58,16 @@ impl MovedGroups {
         moved
     }
 
-    fn note_stored(&mut self, snapshot: &Snapshot, outcome: &Outcome) {
+    /// Updates `copied` and `inherited` after a snapshot (one read of the source) was stored.
+    fn record_stored_topics(&mut self, snapshot: &Snapshot, outcome: &Outcome) {
         let refused: BTreeMap<_, _> = outcome.conflicts.iter().map(|(id, topic, why)| ((id, *topic), why)).collect();
         for group in snapshot.copies() {
             let mut topics = self.copied.remove(&group.id).unwrap_or_default();
             for topic in group.offsets.keys().map(|key| key.topic_id) {
                 match refused.get(&(&group.id, topic)) {
                     Some(Conflict::Refused(_)) => _ = topics.remove(&topic),
+                    // Neither counts as a copy. A *held* offset is only a stand-in at the log
+                    // start.
                     conflict if (conflict.is_some() || snapshot.is_held()) && !self.inherited.contains(&topic) => {}
                     _ => _ = topics.insert(topic),
                 }

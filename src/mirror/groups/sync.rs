@@ -183,6 +183,8 @@ impl GroupSync {
         state.status.waiting_for = waiting_for;
     }
 
+    /// Takes a snapshot or continues with the pending one, and stores it if its records are here.
+    /// The error says what it waits for.
     async fn advance(&self) -> Result<(), String> {
         let pending = self.state.lock().pending.take();
         let mut snapshot = match pending.filter(|snapshot| snapshot.is_current(&self.run.ctx.image())) {
@@ -380,6 +382,7 @@ impl SyncState {
             || snapshot.topics.values().any(|topic| !self.configured_topics.contains(&topic.id))
     }
 
+    /// An error for the status once the periodic copy has waited for `STALL_AFTER`.
     fn stall(&self, now_ms: i64) -> Option<MirrorFinding> {
         let cause = self.status.waiting_for.as_ref()?;
         let age = self.status.read_ms.map(|at| rounded_duration(now_ms.saturating_sub(at).max(0) as f64 / 1000.0));
@@ -396,7 +399,7 @@ impl SyncState {
         } else {
             let began = snapshot.began;
             snapshot.topics.retain(|_, topic| self.finished.get(&topic.id).is_none_or(|at| *at < began));
-            // An older snapshot still waits behind a held one.
+            // While held offsets are stored, an older snapshot is pending and needs these times.
             self.finished.retain(|_, at| *at >= began || snapshot.is_held());
         }
     }

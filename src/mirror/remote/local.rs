@@ -1,6 +1,6 @@
-//! A mirror's requests to this cluster. They travel in envelopes, like forwarded requests, as the
-//! node principal, which no login yields and no ACL or quota limits. Envelopes have no listener, so
-//! routing comes from the local image.
+//! A mirror's requests to this cluster. They travel in *envelopes*, Kafka requests that one
+//! component sends on behalf of a principal. Here that is the node principal, which no login yields
+//! and no ACL or quota limits. Envelopes have no listener, so routing comes from the local image.
 
 use super::{CONFIG, PartitionLeader};
 use crate::error::MirrorError;

@@ -37,7 +37,7 @@ struct PartitionResync {
     partition: TopicPartition,
     search: PrefixSearch,
     has_open_transactions: bool,
-    /// Set for an `attach`.
+    /// For an `attach`, the switch offset: records below it must not be lost.
     protected_end: Option<i64>,
 }
 
@@ -144,7 +144,7 @@ async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
     if let Err(error) = run.change_all(stops).await {
         tracing::warn!(mirror = %run.name, %error, "cannot stop a resync; retrying");
     }
-    protected(run, ready).await
+    with_copied_acls(run, ready).await
 }
 
 /// Whether a topic that was mirrored before is adopted, and has not stopped since.
@@ -155,7 +155,7 @@ fn is_attaching(image: &MetadataImage, topic: &LocalTopic) -> bool {
 }
 
 /// Leaves out the topics whose ACLs are not here: a resync can begin to copy another source topic.
-async fn protected(run: &MirrorRun, mut ready: Vec<TopicResync>) -> Vec<TopicResync> {
+async fn with_copied_acls(run: &MirrorRun, mut ready: Vec<TopicResync>) -> Vec<TopicResync> {
     if ready.is_empty() {
         return ready;
     }
@@ -199,6 +199,7 @@ impl TopicResync {
         }
     }
 
+    /// Whether no local record can stay: tombstones were missed, or the source's topic is another.
     fn is_copied_whole(&self) -> bool {
         match self.topic.mirrored.stop_cause {
             Some(StopCause::TombstonesMissed) => true,
@@ -236,6 +237,7 @@ impl TopicResync {
 }
 
 impl PartitionResync {
+    /// Stops an `attach` that would remove the only copy of a record from before the switch.
     fn stop_for_loss(&self, kept: KeptPrefix) -> Option<TopicChange> {
         let switch_offset = self.protected_end?;
         let cause = self.search.loss_before_switch(switch_offset, kept)?;

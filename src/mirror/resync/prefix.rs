@@ -43,6 +43,7 @@ pub(super) struct PrefixSearch {
     pub local_retention: bool,
 }
 
+/// The result of comparing the batches from one offset up to the bound.
 #[derive(Default)]
 struct Window {
     is_proven: bool,
@@ -63,6 +64,8 @@ pub(super) struct KeptPrefix {
 }
 
 impl PrefixSearch {
+    /// Finds the local records that can stay. `key_bytes` is the memory for comparing compacted
+    /// logs.
     pub async fn kept(&self, logs: Logs<'_>, key_bytes: usize) -> Result<KeptPrefix, String> {
         let start = self.local.start.max(self.source_start);
         let mut length = FIRST_WINDOW;

@@ -36,7 +36,7 @@ use tokio::time::{Instant, timeout};
 
 /// After this time, a retriable failure of the copy needs an operator too.
 const REPORT_ERROR_AFTER: Duration = Duration::from_secs(30);
-/// A copy that takes longer protects no newer records, like one that fails.
+/// If a copy takes longer, consumers get no newer records meanwhile, as after a failed one.
 const SLOW_COPY: Duration = Duration::from_secs(3);
 pub const ACLS_PER_REQUEST: usize = 200;
 pub const MAY_NOT_DESCRIBE: &str =
@@ -280,6 +280,7 @@ async fn remove(run: &MirrorRun, removed: &[AclBinding]) -> Result<(), MirrorErr
     Ok(())
 }
 
+/// Reads the source's ACLs and memberships, and works out the changes. Applies none.
 async fn compare(run: &MirrorRun) -> Result<AclChanges, MirrorError> {
     let before = run.ctx.image();
     let Some(mut source) = read(&run.source).await? else {
@@ -301,6 +302,7 @@ async fn compare(run: &MirrorRun) -> Result<AclChanges, MirrorError> {
     changes.has_stale_members = staleness.is_some();
     changes.obstacle = changes.obstacle.or(staleness);
     changes.keep_revoked(&marked, &left);
+    // A missing ACL is not shared. A deleted Allow keeps its mark, so that it stays revoked.
     shared.retain(|acl| !changes.missing.contains(acl) || (marked.contains(acl) && !is_deny(acl)));
     changes.marks = AclMark::Shared.set(marked.difference(&shared), false);
     changes.marks.extend(AclMark::Shared.set(shared.difference(&marked), true));
@@ -327,6 +329,7 @@ fn is_fence(image: &MetadataImage, acl: &AclBinding, owned: &Acls) -> bool {
     (is_recorded || (has_moved && !owned.contains(acl))) && *acl == deny_writes(&acl.resource_name)
 }
 
+/// Compares the ACLs of both clusters. `owned` are the local ones that the mirror has created.
 fn decide(
     source: &Acls,
     local: &Acls,

@@ -57,7 +57,8 @@ impl DesiredConfigs {
         self
     }
 
-    /// Leaves out a retention hold while this cluster would refuse it, and the topic with it.
+    /// Leaves out the configs that make retention wait for groups (a *hold*). Before
+    /// `metadata.version` 9, this cluster would refuse them, and the topic with them.
     fn without_unavailable_hold(mut self, image: &MetadataImage) -> Self {
         if !image.features.is_finalized(FeatureLevel::METADATA_9) {
             for name in [HOLD_BYTES, HOLD_GROUPS] {
@@ -124,6 +125,7 @@ pub fn unreadable(error: &MirrorError) -> String {
     format!("cannot read the topic's configs: {error}{remedy}")
 }
 
+/// Whether each cluster chooses its own value, so that the config is never copied.
 fn belongs_to_cluster(name: &str) -> bool {
     use config_def::{DURABILITY, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE};
     [MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, DURABILITY, DELETION_PROTECTION].contains(&name)
@@ -131,6 +133,7 @@ fn belongs_to_cluster(name: &str) -> bool {
         || name.ends_with(".throttled.replicas")
 }
 
+/// Turns a source topic's described configs into those to set here.
 fn translate(
     source: &[DescribeConfigsResourceResult],
     local_default: &dyn Fn(&str) -> String,
@@ -170,6 +173,8 @@ fn translate(
             }
             continue;
         }
+        // A value that the topic only inherits is set too, unless it is the default both in this
+        // cluster and in the config's definition.
         let is_needed = ALWAYS_SET.contains(&name) || (has_effect && (differs || value != def.default));
         if origin != SET_ON_TOPIC && !is_needed {
             desired.values.insert(def.name, None);

@@ -63,10 +63,14 @@ pub async fn differences(run: &MirrorRun, names: &[String]) -> Result<Vec<Mirror
             }
             let Some(desired) = desired.remove(&topic.name).transpose()? else { continue };
             for (name, value) in desired.changes(&image, &topic.name) {
-                let here = run.ctx.config.topic_configs.text(&image, &topic.name, &name);
-                let there = value.as_deref().unwrap_or_else(|| configs::local_default(&run.ctx, &image, &name));
-                if here != there {
-                    found.push(problem("config", &topic.name, format!("{name} is {there} on the source, {here} here")));
+                let local_value = run.ctx.config.topic_configs.text(&image, &topic.name, &name);
+                let source_value = value.as_deref().unwrap_or_else(|| configs::local_default(&run.ctx, &image, &name));
+                if local_value != source_value {
+                    found.push(problem(
+                        "config",
+                        &topic.name,
+                        format!("{name} is {source_value} on the source, {local_value} here"),
+                    ));
                 }
             }
         }

@@ -20,7 +20,7 @@ use rookery_raft::record::{FeatureLevel, PatternType, ResourceType};
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The outcome of one copy of the ACLs.
+/// The outcome of one copy of the ACLs. A topic is *exposed* if a denied user could read it.
 pub struct Protection(Result<UncopiedAcls, MirrorError>);
 
 impl Protection {
@@ -90,6 +90,7 @@ pub async fn limit_reads(run: &MirrorRun, copy: &Result<Option<AclChanges>, Mirr
 /// The topics of the source's ACLs that this cluster lacks, and of revocations that wait.
 #[derive(Default)]
 struct UncopiedAcls {
+    /// Whether any ACL is missing, on any resource.
     exist: bool,
     has_stale_members: bool,
     /// Those that let a denied user in, whatever else protects the topic.
@@ -109,6 +110,7 @@ impl UncopiedAcls {
         }
     }
 
+    /// Whether a user whom the source denies could read `topic` here.
     fn exposes(&self, image: &MetadataImage, topic: &str) -> bool {
         let Some((_, settings)) = image.cluster.authorizers().next() else { return self.exist };
         // `_schemas` holds the schemas of every topic.

@@ -88,6 +88,8 @@ async fn copy(run: &MirrorRun) -> Result<Vec<MirrorFinding>, MirrorError> {
     let Some(source) = read(&run.source).await? else { return Ok(vec![no_source_api()]) };
     let (changes, mut findings) = decide(&source, &stored(&run.ctx.image()), &owned(run));
     for batch in batches(changes) {
+        // Validates first. A quota is recorded as the mirror's before it is set, and until it is
+        // removed, so that an interruption leaves none without an owner.
         let valid = alter(&run.local, batch, true, &mut findings).await?;
         if followed_spec(run).is_none() {
             break;

@@ -73,6 +73,7 @@ impl TopicSync {
                 }
                 hidden = self.hidden_schemas.check(&run.ctx.image(), &run.source, &listing, &run.selection).await;
             }
+            // One broker's listing may be stale, so every broker is asked about the doubtful ones.
             let (present, doubtful): (Vec<_>, Vec<_>) = topics
                 .into_iter()
                 .partition(|topic| matches!(listing.presence(topic), Presence::Same | Presence::Grown(_)));
@@ -83,7 +84,7 @@ impl TopicSync {
                 if !matches!(presence, Presence::Same | Presence::Grown(_)) {
                     errors.insert(topic.id, presence.to_string());
                 }
-                let Some(stop) = stop_for(&presence) else { continue };
+                let Some(stop) = stop_if_gone(&presence) else { continue };
                 let since = gone_since.get(&topic.id).copied().unwrap_or_else(Instant::now);
                 self.gone_since.insert(topic.id, since);
                 if since.elapsed() >= GONE_FOR {
@@ -117,7 +118,7 @@ impl TopicSync {
     }
 }
 
-fn stop_for(presence: &Presence) -> Option<TopicChange> {
+fn stop_if_gone(presence: &Presence) -> Option<TopicChange> {
     let (cause, message) = match presence {
         Presence::Missing => (
             StopCause::TopicDeleted,

@@ -125,12 +125,14 @@ impl Checkpoint {
         }
     }
 
+    /// Translates a local offset, or returns the span between two anchors that must be searched.
     pub fn look_up(&self, offset: i64) -> Lookup {
         match (self.anchors.range(..=offset).next_back(), self.anchors.range(offset..).next()) {
             (Some((_, &start)), Some((&next, &end))) if start < end => {
                 Lookup::Between(Span { unread: offset..next, source: start..end })
             }
             (Some((_, &source)), _) => Lookup::Known(source),
+            // Below the switch, both logs have the same offsets, as far as the source's reaches.
             (None, _) => Lookup::Known(self.anchors.values().copied().fold(offset, i64::min)),
         }
     }

@@ -46,12 +46,14 @@ pub(super) struct ChunkLimits<'a> {
     pub bytes: usize,
 }
 
+/// A batch that can still take records.
 struct Draft {
     builder: RecordBatchBuilder,
     compression: Compression,
     local_end: i64,
 }
 
+/// Reads the next chunk of `limits.range`.
 pub(super) async fn read(
     log: &dyn Log,
     decompressors: &Decompressors,

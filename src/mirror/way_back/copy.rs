@@ -119,6 +119,7 @@ async fn read(
     parts
 }
 
+/// Produces the chunks and commits them, with their checkpoints, in one transaction.
 async fn transact(
     producer: &mut Producer,
     parts: &mut [(PartitionCopy, Chunk)],
@@ -146,7 +147,7 @@ async fn transact(
                 produced.offsets.get(&copy.partition).filter(|base| **base >= copy.checkpoint.source_position());
             let Some(base_offset) = base_offset else {
                 let message = format!("{} was truncated on the source, and has lost returned records", copy.partition);
-                // The error stops once aborted attempts have filled the lost offsets.
+                // Also a warning, since the error ends once aborted retries fill the lost offsets.
                 topics.entry(copy.topic).or_default().warn(&copy.partition.topic, message.clone());
                 return Err(MirrorError::Invalid(message));
             };

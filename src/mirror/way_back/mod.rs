@@ -81,7 +81,8 @@ impl WayBack {
     /// Runs one round. An error concerns all topics.
     async fn round(&mut self, run: &MirrorRun) -> Result<(), String> {
         if self.producer.is_none() {
-            // A checkpoint that the next producer does not find must meet the source's current end.
+            // Reads the source's ends again: a partition without a checkpoint is compared with
+            // them.
             self.topics.values_mut().for_each(|state| state.destination = None);
         }
         let topics = self.ready_topics(run).await;

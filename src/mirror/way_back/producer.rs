@@ -33,6 +33,7 @@ const TRANSACTION_VERSION_MAX: i16 = 3;
 const PRODUCE_VERSION_MAX: i16 = 9;
 /// The first version of OffsetFetch with `require_stable`, and the last for a single group.
 const STABLE_OFFSETS_VERSION: i16 = 7;
+/// FindCoordinator's key type for a transactional id.
 const TRANSACTION_KEY: i8 = 1;
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 const PRODUCE_TIMEOUT_MS: i32 = 10_000;
@@ -86,7 +87,7 @@ impl Producer {
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
             ..Default::default()
         };
-        let response = producer.coordinate(&request, |response| response.error_code).await?;
+        let response = producer.call_coordinator(&request, |response| response.error_code).await?;
         producer.id = response.producer_id;
         producer.epoch = response.producer_epoch;
         producer.load().await?;
@@ -116,7 +117,7 @@ impl Producer {
 
     /// Sends a request to the transaction coordinator. It repeats only refused requests: a second
     /// copy of an unacknowledged EndTxn could end the next transaction.
-    async fn coordinate<R: Request>(
+    async fn call_coordinator<R: Request>(
         &self,
         request: &R,
         error_code: fn(&R::Response) -> i16,
@@ -143,7 +144,7 @@ impl Producer {
             producer_epoch: self.epoch,
             group_id: self.name.clone(),
         };
-        self.coordinate(&request, |response| response.error_code).await?;
+        self.call_coordinator(&request, |response| response.error_code).await?;
         if partitions.is_empty() {
             return Ok(());
         }
@@ -157,9 +158,10 @@ impl Producer {
             ),
             ..Default::default()
         };
-        let added = self.coordinate(&request, |response| {
+        let added = self.call_coordinator(&request, |response| {
             let results = response.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
             let errors = results.map(|result| result.partition_error_code).filter(|code| *code != 0);
+            // OPERATION_NOT_ATTEMPTED only says that another partition has the real error.
             errors.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code()).unwrap_or(0)
         });
         added.await.map(drop)
@@ -172,7 +174,7 @@ impl Producer {
     ) -> Result<ProduceOutcome, MirrorError> {
         let mut pending = BTreeMap::new();
         for (partition, batch) in &batches {
-            pending.insert(partition.clone(), self.stamp(partition, batch)?);
+            pending.insert(partition.clone(), self.with_producer_fields(partition, batch)?);
         }
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut produced = ProduceOutcome::default();
@@ -194,7 +196,7 @@ impl Producer {
         Ok(produced)
     }
 
-    fn stamp(&self, partition: &TopicPartition, batch: &RecordBatch) -> Result<Bytes, MirrorError> {
+    fn with_producer_fields(&self, partition: &TopicPartition, batch: &RecordBatch) -> Result<Bytes, MirrorError> {
         let mut header = RecordBatchHeader {
             producer_id: self.id,
             producer_epoch: self.epoch,
@@ -285,7 +287,7 @@ impl Producer {
             producer_epoch: self.epoch,
             committed: true,
         };
-        self.coordinate(&request, |response| response.error_code).await?;
+        self.call_coordinator(&request, |response| response.error_code).await?;
         self.stored.extend(checkpoints.iter().map(|(partition, checkpoint)| (partition.clone(), checkpoint.encode())));
         Ok(())
     }

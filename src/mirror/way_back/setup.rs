@@ -39,7 +39,7 @@ pub(super) async fn prepare(
     let mut present = Vec::new();
     let sources = source_topics(run, &topics, Duration::ZERO).await;
     for (topic, source) in topics.into_iter().zip(sources) {
-        if let Err(error) = open(run, &topic, source).await {
+        if let Err(error) = make_writable(run, &topic, source).await {
             results.insert(topic.id, Err(error));
         } else {
             present.push(topic);
@@ -61,7 +61,7 @@ pub(super) async fn prepare(
     results
 }
 
-async fn open(
+async fn make_writable(
     run: &MirrorRun,
     topic: &LocalTopic,
     source: Result<Option<SourceTopic>, MirrorError>,

@@ -240,6 +240,8 @@ fn switch_of(image: &MetadataImage, id: TopicIdPartition) -> (String, i64) {
     (format!("{}/{epoch}/{offset}", id.topic_id), offset)
 }
 
+/// What a finishing topic waits for before it is *quiet*: read-only, replicated and without
+/// members.
 fn finish_obstacle(topic: &LocalTopic, local: &LocalState) -> Option<String> {
     for (id, partition) in topic.partitions() {
         let epoch = local.image.partition(id).map(|state| state.leader_epoch);
@@ -276,7 +278,7 @@ impl LagMeter {
     fn measure(&mut self, copied: i64, total: i64) -> MirrorLag {
         let now = Instant::now();
         let records = total - copied;
-        let reached = self.target.take_if(|target| target.1 <= copied).map(|(at, _)| at);
+        let reached = self.target.take_if(|(_, target_total)| *target_total <= copied).map(|(at, _)| at);
         self.complete_at = if records == 0 { Some(now) } else { reached.or(self.complete_at) };
         self.target.get_or_insert((now, total));
         let (previous_at, previous_records) = self.previous.replace((now, records)).unwrap_or((now, records));

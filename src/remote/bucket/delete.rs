@@ -1,7 +1,7 @@
 //! Bulk deletes. A store reports on each key, and may throttle some of them. A retry sends only
 //! those, because in a versioned bucket every further delete of a key adds a delete marker.
 
-use super::{Attempt, BULK_BYTES, Bucket, Operation, Store, within};
+use super::{Attempt, BULK_BYTES, Bucket, Operation, Store, with_timeout};
 use crate::RemoteError;
 use crate::failure::Failure;
 use futures_util::stream::{self, StreamExt};
@@ -44,7 +44,7 @@ fn attempt(store: Store, first: Path, remaining: Remaining) -> Attempt<()> {
     Box::pin(async move {
         let mut outcome = Ok(());
         // Only a timeout ends the attempt before the last result.
-        while let Some(result) = within(&first, BULK_BYTES, async { Ok(results.next().await) }).await? {
+        while let Some(result) = with_timeout(&first, BULK_BYTES, async { Ok(results.next().await) }).await? {
             match result.map_err(|error| Failure::from_store(first.as_ref(), &error)) {
                 Ok(path) => {
                     remaining.lock().remove(&path);

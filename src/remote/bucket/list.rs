@@ -4,7 +4,7 @@
 //! while it skips delete markers. Only a page without a token ends a list. A list that fails before
 //! that returns no objects, and never an error that describes an object.
 
-use super::{Attempt, BULK_BYTES, Bucket, Operation, Store, next, within};
+use super::{Attempt, BULK_BYTES, Bucket, Operation, Store, next, with_timeout};
 use crate::failure::Failure;
 use crate::{RemoteError, keys};
 use futures_util::stream::{self, StreamExt};
@@ -142,7 +142,7 @@ impl Bucket {
         let operation = if token.is_some() { Operation::ContinueList } else { Operation::List };
         let request = self.request(operation, folder, move |store, path| {
             let page = read(store, path, token);
-            Box::pin(async move { page.await.map_err(without_evidence) })
+            Box::pin(async move { page.await.map_err(without_object_errors) })
         });
         request.await
     }
@@ -155,7 +155,7 @@ impl Selection {
 }
 
 /// Callers take these errors for the loss of an object, which a failed list does not show.
-fn without_evidence(failure: Failure) -> Failure {
+fn without_object_errors(failure: Failure) -> Failure {
     match failure.error {
         RemoteError::Missing { .. } | RemoteError::Damaged { .. } | RemoteError::Exists { .. } => {
             let cause = "it has taken a list for a request about an object; check remote.storage.endpoint";
@@ -195,7 +195,7 @@ fn read_objects(
 fn read_folders(store: Store, folder: Path, token: Option<String>) -> Attempt<Page<Vec<Path>>> {
     Box::pin(async move {
         let Some(pages) = &store.pages else {
-            let all = within(&folder, BULK_BYTES, store.objects.list_with_delimiter(Some(&folder))).await?;
+            let all = with_timeout(&folder, BULK_BYTES, store.objects.list_with_delimiter(Some(&folder))).await?;
             return Ok(Page { content: all.common_prefixes, next_token: None });
         };
         let options = PaginatedListOptions { delimiter: Some(DELIMITER.into()), ..Default::default() };
@@ -218,7 +218,7 @@ impl PagedStore {
         // A store can spend long on the delete markers of one page. The owner's folder has few, and
         // its list is what detects an outage.
         let bytes = if folder.as_ref() == keys::OWNER { 0 } else { BULK_BYTES };
-        let page = within(folder, bytes, self.client.list_paginated(Some(&prefix), options)).await?;
+        let page = with_timeout(folder, bytes, self.client.list_paginated(Some(&prefix), options)).await?;
         let next_token = page.page_token.filter(|token| !token.is_empty());
         if next_token.is_some() && next_token == token {
             return Err(RemoteError::Unavailable("a list repeats its continuation token".to_owned()).into());

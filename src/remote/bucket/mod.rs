@@ -184,7 +184,9 @@ impl Bucket {
         Box::pin(async move {
             let bytes = payload.content_length() as u64;
             self.request(Operation::Put, key, move |store, path| {
-                Box::pin(async move { within(&path, bytes, store.objects.put_opts(&path, payload, mode.into())).await })
+                Box::pin(async move {
+                    with_timeout(&path, bytes, store.objects.put_opts(&path, payload, mode.into())).await
+                })
             })
             .await?;
             self.shared.stats.lock().bytes_written += bytes;
@@ -218,13 +220,14 @@ impl Bucket {
             let request = self.request(Operation::Get, key, move |store, path| {
                 Box::pin(async move {
                     let response =
-                        within(&path, 0, store.objects.get_opts(&path, GetOptions::new().with_range(range))).await?;
+                        with_timeout(&path, 0, store.objects.get_opts(&path, GetOptions::new().with_range(range)))
+                            .await?;
                     let bytes = response.range.end.saturating_sub(response.range.start);
                     if bytes > max_bytes {
                         let reason = format!("it exceeds {max_bytes} bytes");
                         return Err(RemoteError::damaged(path.to_string(), reason).into());
                     }
-                    within(&path, bytes, response.bytes()).await
+                    with_timeout(&path, bytes, response.bytes()).await
                 })
             });
             let content: Bytes = request.await?;
@@ -239,7 +242,7 @@ impl Bucket {
         let target = Path::from(to);
         self.request(Operation::Copy, from, move |store, path| {
             Box::pin(async move {
-                within(&path, BULK_BYTES, store.objects.copy_opts(&path, &target, CopyOptions::default())).await
+                with_timeout(&path, BULK_BYTES, store.objects.copy_opts(&path, &target, CopyOptions::default())).await
             })
         })
         .await?;
@@ -265,6 +268,7 @@ impl Bucket {
         }
     }
 
+    /// Runs `attempt`, and repeats it while the store is unavailable, as the module doc describes.
     fn request<'a, T: Send + 'static>(
         &'a self,
         operation: Operation,
@@ -272,6 +276,7 @@ impl Bucket {
         attempt: impl FnOnce(Store, Path) -> Attempt<T> + Clone + Send + 'static,
     ) -> BoxFuture<'a, Result<T, RemoteError>> {
         Box::pin(async move {
+            // How long to retry beyond the quick retries. Without it, only throttling extends them.
             let mut patience = self.retries.as_ref().map(|retries| retries.limit);
             if operation == Operation::ContinueList {
                 patience = patience.max(Some(CONTINUATION_LIMIT));
@@ -328,19 +333,23 @@ impl Bucket {
 }
 
 /// Awaits one step of a request, which transfers `bytes`.
-async fn within<T>(path: &Path, bytes: u64, step: impl Future<Output = object_store::Result<T>>) -> Result<T, Failure> {
+async fn with_timeout<T>(
+    path: &Path,
+    bytes: u64,
+    step: impl Future<Output = object_store::Result<T>>,
+) -> Result<T, Failure> {
     let limit = TIMEOUT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_SECOND);
     let result = timeout(limit, step).await.map_err(|_| timed_out(limit))?;
     result.map_err(|error| Failure::from_store(path.as_ref(), &error))
 }
 
-/// Like [`within`], for the next item of a stream.
+/// Like [`with_timeout`], for the next item of a stream.
 fn next<'a, T: Send + 'static>(
     path: &'a Path,
     bytes: u64,
     items: &'a mut BoxStream<'static, object_store::Result<T>>,
 ) -> BoxFuture<'a, Result<Option<T>, Failure>> {
-    Box::pin(within(path, bytes, items.try_next()))
+    Box::pin(with_timeout(path, bytes, items.try_next()))
 }
 
 pub(crate) fn timed_out(limit: Duration) -> RemoteError {

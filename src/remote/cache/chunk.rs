@@ -32,10 +32,10 @@ impl Chunk {
         let mut pieces = Vec::new();
         let mut end = offsets.start;
         let first_byte = span.bytes.start.saturating_sub(position) as usize;
-        let mut open = first_byte..first_byte;
+        let mut current_piece = first_byte..first_byte;
         for (last_offset, batch) in span.batches(data, position) {
             match batch {
-                Ok(batch) => open.end += batch.len(),
+                Ok(batch) => current_piece.end += batch.len(),
                 Err(damage) if end == offsets.start => return Err(damage),
                 Err(_) => {
                     offsets.end = end;
@@ -43,13 +43,13 @@ impl Chunk {
                 }
             }
             end = last_offset + 1;
-            if open.len() >= PIECE_BYTES {
-                pieces.push(Piece { end, batches: Bytes::copy_from_slice(&data[open.clone()]) });
-                open.start = open.end;
+            if current_piece.len() >= PIECE_BYTES {
+                pieces.push(Piece { end, batches: Bytes::copy_from_slice(&data[current_piece.clone()]) });
+                current_piece.start = current_piece.end;
             }
         }
-        if !open.is_empty() {
-            pieces.push(Piece { end, batches: Bytes::copy_from_slice(&data[open]) });
+        if !current_piece.is_empty() {
+            pieces.push(Piece { end, batches: Bytes::copy_from_slice(&data[current_piece]) });
         }
         Ok(Self { offsets, pieces, aborted: span.aborted })
     }

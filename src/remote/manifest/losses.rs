@@ -100,6 +100,7 @@ impl Manifest {
         if !fits {
             return Err(self.discontinuity(old));
         }
+        // Descends to `old`, remembering each level's entries and the position taken.
         let mut path = Vec::new();
         let mut entries = self.root.entries.clone();
         loop {
@@ -112,6 +113,7 @@ impl Manifest {
             }
             entries = read_page(bucket, self.partition, found).await?;
         }
+        // Rebuilds the levels from the bottom up.
         let mut new = segments;
         while let Some((mut entries, index)) = path.pop() {
             if start > old.start {

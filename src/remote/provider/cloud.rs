@@ -132,7 +132,8 @@ impl CloudStore {
     }
 
     pub fn store(&self) -> Store {
-        self.current.lock().1.clone()
+        let (_, store) = &*self.current.lock();
+        store.clone()
     }
 
     pub async fn watch_files(self: Arc<Self>) {

@@ -32,6 +32,8 @@ impl RemoteLogs {
     ) -> Result<LocatedRange, RemoteError> {
         let log = self.log(partition, pointer);
         let last = offsets.end - 1;
+        // Descends the manifest to the segment with `last`, and finds the highest timestamp up to
+        // it.
         let mut max_timestamp = -1;
         let mut page = None;
         let segment = loop {

@@ -54,7 +54,7 @@ impl IndexedExtent {
 impl Index {
     pub fn of(offsets: &Range<i64>, batches: &[Bytes], mut aborted: Vec<AbortedTransaction>) -> Result<Self, String> {
         let mut extents = Vec::new();
-        let mut open: Vec<LocatedBatch> = Vec::new();
+        let mut current_extent: Vec<LocatedBatch> = Vec::new();
         let mut leader_epoch = 0;
         let mut max_timestamp = -1;
         let mut position = 0;
@@ -67,19 +67,19 @@ impl Index {
                 return Err(format!("a batch ends at offset {}, outside {rest:?}", located.last_offset));
             }
             let has_new_epoch = header.partition_leader_epoch != leader_epoch;
-            if !open.is_empty() && (has_new_epoch || !extent::can_join(&open, &[located])) {
-                extents.push(IndexedExtent::new(&open, leader_epoch, max_timestamp));
-                open.clear();
+            if !current_extent.is_empty() && (has_new_epoch || !extent::can_join(&current_extent, &[located])) {
+                extents.push(IndexedExtent::new(&current_extent, leader_epoch, max_timestamp));
+                current_extent.clear();
                 max_timestamp = -1;
             }
-            open.push(located);
+            current_extent.push(located);
             leader_epoch = header.partition_leader_epoch;
             max_timestamp = max_timestamp_of(batch).max(max_timestamp);
             position = located.location.range().end;
             rest.start = header.next_offset();
         }
-        if !open.is_empty() {
-            extents.push(IndexedExtent::new(&open, leader_epoch, max_timestamp));
+        if !current_extent.is_empty() {
+            extents.push(IndexedExtent::new(&current_extent, leader_epoch, max_timestamp));
         }
         deduplicate(&mut aborted);
         Ok(Self { extents, aborted })

@@ -93,7 +93,7 @@ pub fn of_request(key: ApiKey) -> &'static [&'static str] {
 
 /// The checks that test a topic or broker config; none if the config has no effect.
 pub fn of_config(name: &str) -> &'static [&'static str] {
-    // The default of a topic config is changed in the same check.
+    // A broker config that is the default of a topic config shares that config's check.
     match topic_config_of_broker_config(name).map_or(name, |topic| topic.name) {
         "advertised.listeners" | "broker.id" | "controller.listener.names" | "listeners" | "log.dir" => {
             &["effects server-properties"]
@@ -203,7 +203,7 @@ pub fn text_of(path: &Path) -> String {
 }
 
 /// Whether there is a call like `report NAME …` or `check("NAME", …)`, or a table row `"NAME": …`.
-fn reports(program: &str, name: &str) -> bool {
+fn has_check(program: &str, name: &str) -> bool {
     ["report", "expect", "check", "checkError"].iter().any(|call| {
         let ways = [format!("{call} {name} "), format!("{call}(\"{name}\""), format!("{call}('{name}'")];
         ways.iter().any(|way| program.contains(way))
@@ -213,17 +213,17 @@ fn reports(program: &str, name: &str) -> bool {
 #[test]
 fn what_works_is_shown_by_checks_that_exist() {
     let requests = APIS.iter().map(|row| (row.key.name(), of_request(row.key)));
-    let tools = TOOLS.iter().filter(|tool| tool.here.starts_with("works")).map(|tool| (tool.name, tool.checks));
+    let tools = TOOLS.iter().filter(|tool| tool.status.starts_with("works")).map(|tool| (tool.name, tool.checks));
     // No client can observe the effect of `durability` until machines lose power.
-    let is_shown = |def: &&ConfigDef| matches!(def.effect, Effect::Does(_)) && def.name != DURABILITY;
-    let configs = TOPIC_CONFIGS.iter().chain(broker_configs()).filter(is_shown);
+    let needs_check = |def: &&ConfigDef| matches!(def.effect, Effect::Does(_)) && def.name != DURABILITY;
+    let configs = TOPIC_CONFIGS.iter().chain(broker_configs()).filter(needs_check);
     let configs = configs.filter(|def| unit_tests::of_config(def.name).is_none());
     let configs = configs.map(|def| (def.name, of_config(def.name)));
     for (what, checks) in requests.chain(tools).chain(configs) {
         assert!(!checks.is_empty(), "{what}: name a check of tests/clients that shows it");
         for check in checks {
             let (client, name) = check.split_once(' ').expect("client and check");
-            assert!(reports(&program(client), name), "{what}: tests/clients has no check `{check}`");
+            assert!(has_check(&program(client), name), "{what}: tests/clients has no check `{check}`");
         }
     }
 }

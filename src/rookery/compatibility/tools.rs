@@ -6,13 +6,13 @@ pub struct Tool {
     pub name: &'static str,
     /// Starts with `works` if the tool works, optionally followed by the part that does not.
     /// Otherwise explains why not and what to use instead.
-    pub here: &'static str,
+    pub status: &'static str,
     /// The [checks](super::checks) that run it.
     pub checks: &'static [&'static str],
 }
 
-const fn tool(name: &'static str, here: &'static str, checks: &'static [&'static str]) -> Tool {
-    Tool { name, here, checks }
+const fn tool(name: &'static str, status: &'static str, checks: &'static [&'static str]) -> Tool {
+    Tool { name, status, checks }
 }
 
 /// All of Kafka 4.4, by name.

@@ -130,8 +130,8 @@ impl AddressExchange {
     }
 
     pub async fn run(mut self) {
-        let mut stall = self.pool.stalls().guard(Work::new(Kind::Storage, "write addresses.json"));
-        let mut unreached = self.pool.stalls().guard(Work::new(Kind::Peer, "find the other voters"));
+        let mut write_stall = self.pool.stalls().guard(Work::new(Kind::Storage, "write addresses.json"));
+        let mut voters_stall = self.pool.stalls().guard(Work::new(Kind::Peer, "find the other voters"));
         let mut has_warned = false;
         let mut pause = PAUSE_MIN;
         loop {
@@ -139,21 +139,22 @@ impl AddressExchange {
             if let Some(LocalMetadata::Voter { candidates, .. }) = self.metadata.get() {
                 candidates.set_moved(has_moved);
             }
+            // The address book is restricted while this node uses only confirmed addresses.
             let has_response = (has_moved || self.pool.book().is_restricted()) && self.exchange().await;
-            let obstacle = self.obstacle();
-            match &obstacle {
-                Some(obstacle) => unreached.failed(obstacle),
-                None => unreached.succeeded(),
+            let unusable_voters = self.unusable_voters();
+            match &unusable_voters {
+                Some(unusable_voters) => voters_stall.failed(unusable_voters),
+                None => voters_stall.succeeded(),
             }
-            if let Some(obstacle) = obstacle.as_ref().filter(|_| pause >= PAUSE_MAX && !has_warned) {
-                tracing::warn!("{obstacle}");
+            if let Some(unusable_voters) = unusable_voters.as_ref().filter(|_| pause >= PAUSE_MAX && !has_warned) {
+                tracing::warn!("{unusable_voters}");
                 has_warned = true;
             }
-            let is_settled = has_response && !has_moved && obstacle.is_none();
+            let is_settled = has_response && !has_moved && unusable_voters.is_none();
             let pause_max = if is_settled { SETTLED_PAUSE_MAX } else { PAUSE_MAX };
             match self.store().await {
-                Ok(()) => stall.succeeded(),
-                Err(error) => stall.failed(error),
+                Ok(()) => write_stall.succeeded(),
+                Err(error) => write_stall.failed(error),
             }
             sleep(PAUSE_MIN).await;
             let has_changed = timeout(pause, self.addresses.changed.notified()).await.is_ok();
@@ -161,7 +162,8 @@ impl AddressExchange {
         }
     }
 
-    fn obstacle(&self) -> Option<String> {
+    /// A message that names the voters for which this node has no address that it may use.
+    fn unusable_voters(&self) -> Option<String> {
         let unknown = self.addresses.voters().into_iter().filter(|voter| self.pool.book().get(*voter).is_none());
         let unknown: Vec<String> = unknown.map(|voter| voter.to_string()).collect();
         (!unknown.is_empty()).then(|| {
@@ -189,7 +191,8 @@ impl AddressExchange {
             }
         });
         let requests = self.addresses.voters().into_iter().map(|voter| self.exchange_with(voter));
-        join(join_all(probes), join_all(requests)).await.1.contains(&true)
+        let (_, responded) = join(join_all(probes), join_all(requests)).await;
+        responded.contains(&true)
     }
 
     async fn exchange_with(&self, voter: NodeId) -> bool {

@@ -175,6 +175,7 @@ impl Addresses {
         callers.filter(|(address, _)| !state.trust.allows(address)).collect()
     }
 
+    /// Gives the address book and the gossip seeds the addresses that the trust allows.
     fn publish(&self, state: &State) {
         self.book.restrict(state.trust.confirmed().cloned());
         let mut peers = state.listed.clone();
@@ -280,7 +281,7 @@ mod tests {
         MetadataRecord::Voters(voters.collect())
     }
 
-    /// Node 1, whose settings list node 2.
+    /// The addresses and the metadata image of node 1, whose settings list node 2.
     struct Node(Addresses, Arc<MetadataImage>);
 
     impl Node {

@@ -2,8 +2,11 @@
 //!
 //! The server and the cluster simulation both start a broker here. So this file opens no socket or
 //! file, and takes all its randomness from [`BrokerParts::rng`].
+//!
+//! The peer listener runs before this role. Its services in [`NodeContext`] get their components
+//! here, each through its `open`. A *store* holds the partition logs of one log directory.
 
-use super::connection_bounds::FollowedBounds;
+use super::connection_bounds::ConnectionLimitPublisher;
 use super::context::NodeContext;
 use super::envelopes::EnvelopeDispatcher;
 use super::error::StartError;
@@ -11,11 +14,11 @@ use super::free_space::FreeSpace;
 use super::hooks::{BrokerDirectories, Hooks};
 use super::log_dirs::{DirectoryMonitor, resume_moves, send_assignments};
 use super::mirrors::MirrorStarter;
-use super::old_stores::OldStores;
+use super::old_stores::IndexRepair;
 use super::pulse::run_while_responsive;
 use super::settings;
 use super::state_limits::StateLimits;
-use super::store_keeper::StoreKeeper;
+use super::store_keeper::StoreSupervisor;
 use super::tasks::{CLOSE_MAX, TaskGroup};
 use parking_lot::Mutex;
 use rand::RngExt;
@@ -55,10 +58,12 @@ pub struct BrokerParts {
     pub logs: LogDirectory,
     /// Used again when the store is reopened after a failure.
     pub log_config: LogConfig,
+    /// The free space of the first log directory.
     pub space: Arc<dyn FreeSpace>,
     /// The rest of `log.dirs`.
     pub others: Vec<Result<OtherDirectory, UnavailableDirectory>>,
-    /// The file in which the scrub records its progress.
+    /// The file in which the scrub (the background check of checksums) records its progress. `None`
+    /// in the simulation.
     pub scrub_progress: Option<PathBuf>,
     /// Where unfinished moves between log directories are saved.
     pub moves_file: Option<PathBuf>,
@@ -89,7 +94,7 @@ pub struct BrokerRole {
     /// another component, such as the HTTP API, sends on behalf of a principal.
     pub(super) request_budget: RequestBudget,
     mirrors: MirrorStarter,
-    /// Keeps the channel open after a refused registration. Otherwise the store keeper could end
+    /// Keeps the channel open after a refused registration. Otherwise a store supervisor could end
     /// first, and the node would report that instead of the refusal.
     registration: watch::Sender<Option<Registration>>,
     lifecycle: TaskGroup,
@@ -118,6 +123,7 @@ impl BrokerRole {
         let transaction_config =
             TransactionConfig::new(config).map_err(|error| StartError::Refused(error.to_string()))?;
         let producers = Arc::new(ProducerAdmission::new(&producer_budget, &logs));
+        // Only the simulation has no progress file, and it has no directories to repair.
         let has_real_disks = scrub_progress.is_some();
         let replica_config = settings::replicas(config, node.decompressors.clone(), scrub_progress);
         let spaces = std::iter::once(space).chain(others.iter().flatten().map(|other| other.space.clone())).collect();
@@ -172,7 +178,9 @@ impl BrokerRole {
         let shares = wiring.start_share_manager(&broker, &groups, share_budget.clone());
 
         let admission = Admission::new(node.pool.stalls().clone(), ConnectionBounds::default());
-        let bounds = Arc::new(FollowedBounds::new(config, admission.clone()));
+        let connection_limits = Arc::new(ConnectionLimitPublisher::new(config, admission.clone()));
+        // The store's *stamp* identifies the newest metadata that this broker has acted on. The
+        // metadata role uses it to detect a rollback of this node's disk or metadata.
         if let Some((metadata, stamp)) = node.metadata.get().zip(replicas.directory().stamp().synced()) {
             metadata.note_store(
                 node.identity.current().incarnation,
@@ -180,16 +188,18 @@ impl BrokerRole {
                 stamp,
             );
         }
+        // From here on, the peer listener serves the fetches of other brokers' replicas.
         node.replica_lane.open(replicas.clone());
         let state_budgets = [group_budget, producer_budget, transaction_budget, share_budget];
-        let limits = Arc::new(StateLimits { configs: config.broker_configs.clone(), budgets: state_budgets.clone() });
+        let state_limits =
+            Arc::new(StateLimits { configs: config.broker_configs.clone(), budgets: state_budgets.clone() });
         let mirrors = MirrorStarter::new(broker.clone());
         node.publishers.begin(vec![
-            limits,
+            state_limits,
             replicas.clone(),
             group_elections,
             transaction_elections,
-            bounds,
+            connection_limits,
             mirrors.publisher(),
         ]);
 
@@ -201,9 +211,9 @@ impl BrokerRole {
         let links = LinkMonitor::new(broker.clone(), replicas.links(), node.pool.clone());
         tasks.spawn_vital("the link monitor", links.run(tasks.stop_token()));
         wiring.start_log_reporter(restore_marker);
-        wiring.start_store_keepers(&log_config);
+        wiring.start_store_supervisors(&log_config);
         if has_real_disks {
-            wiring.start_old_store_tasks();
+            wiring.start_index_repairs();
         }
         let state = wiring.start_lifecycle(cluster_id, space.clone());
         let handlers = Handlers::new(broker, replicas.clone(), groups.clone())
@@ -398,9 +408,10 @@ impl<'a> Wiring<'a> {
         reading
     }
 
-    fn start_store_keepers(&self, logs: &LogConfig) {
+    /// Starts a task for each open log directory that reopens its store after a failure.
+    fn start_store_supervisors(&self, logs: &LogConfig) {
         for (reports, space) in self.directories.opened().zip(&self.spaces) {
-            let keeper = StoreKeeper {
+            let supervisor = StoreSupervisor {
                 store: reports.store.clone(),
                 logs: logs.clone(),
                 clock: Arc::new(self.node.clock),
@@ -412,17 +423,21 @@ impl<'a> Wiring<'a> {
                 images: self.node.metadata.images(),
                 space: space.clone(),
             };
-            self.node.tasks.spawn_vital("the data directory recovery task", keeper.run(self.node.tasks.stop_token()));
+            self.node
+                .tasks
+                .spawn_vital("the data directory recovery task", supervisor.run(self.node.tasks.stop_token()));
         }
     }
 
-    fn start_old_store_tasks(&self) {
+    /// Starts a task for each open log directory that rebuilds a damaged index, and later deletes
+    /// the store that the rebuild has replaced.
+    fn start_index_repairs(&self) {
         let NodeContext { config, tasks, pool, metadata, .. } = self.node;
         for (path, store) in config.log_dirs().into_iter().zip(self.replicas.stores()) {
             let Ok(store) = store.as_ref().cloned() else { continue };
             let replicas = self.replicas.clone();
-            let old_stores = OldStores { me: config.node_id, path, store, replicas, images: metadata.images() };
-            tasks.spawn(old_stores.run(pool.stalls().clone()));
+            let repair = IndexRepair { me: config.node_id, path, store, replicas, images: metadata.images() };
+            tasks.spawn(repair.run(pool.stalls().clone()));
         }
     }
 
@@ -453,11 +468,16 @@ impl<'a> Wiring<'a> {
         let state = lifecycle.state();
         let running = run_while_responsive(Handle::current(), lifecycle.run(self.lifecycle.stop.clone()));
         let vital = node.tasks.vital.clone();
-        let has_several = self.replicas.stores().len() > 1;
+        let has_several_dirs = self.replicas.stores().len() > 1;
         let task = node.tasks.vital.task("the broker lifecycle task", async move {
             if let Err(error) = running.await {
-                let is_old = matches!(error, RegistrationRefused::Refused(ControllerError::UnsupportedVersion(_)));
-                let hint = if has_several && is_old { "; several log.dirs need a finalized upgrade" } else { "" };
+                let is_unsupported_version =
+                    matches!(error, RegistrationRefused::Refused(ControllerError::UnsupportedVersion(_)));
+                let hint = if has_several_dirs && is_unsupported_version {
+                    "; several log.dirs need a finalized upgrade"
+                } else {
+                    ""
+                };
                 vital.end(StartError::Refused(format!("{error}{hint}")));
             }
         });

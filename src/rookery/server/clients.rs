@@ -1,4 +1,5 @@
-//! Connects the table of this node's clients with the HTTP API, and keeps its time.
+//! Connects the table of this node's clients with the HTTP API, and advances the clock of its
+//! counters.
 
 use rookery_admin::clients::LocalClients;
 use rookery_api::{BrokerClients, ClientSelection, CloseConnections, TopicLastUse};

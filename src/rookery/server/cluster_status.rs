@@ -1,4 +1,6 @@
 //! The status of the whole cluster, as one node sees it.
+//!
+//! A `Scene` is what this node knows at the time of a request: its image, and which nodes respond.
 
 use super::view::View;
 use rookery_admin::why::Scene;
@@ -34,6 +36,7 @@ impl View {
     fn gossip_members(&self, scene: &Scene) -> Vec<GossipSummary> {
         let Some(gossip) = self.gossip.get().map(|view| view.borrow().clone()) else { return Vec::new() };
         let members = gossip.members.iter().map(|(id, member)| {
+            // An accusation is gossip's own state `Suspect` or `Down`.
             let is_suspect = !member.liveness.is_accusation() && scene.is_unreachable(*id);
             let liveness = if is_suspect { Liveness::Suspect } else { member.liveness };
             GossipSummary { node_id: id.0, state: liveness.as_str().to_owned() }

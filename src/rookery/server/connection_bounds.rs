@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Publishes the connection limits from the metadata log to the listeners.
-pub struct FollowedBounds {
+pub struct ConnectionLimitPublisher {
     configs: Arc<BrokerConfigs>,
     admission: Arc<Admission>,
     shares: ListenerShares,
@@ -20,7 +20,7 @@ pub struct FollowedBounds {
     configured: AtomicUsize,
 }
 
-impl FollowedBounds {
+impl ConnectionLimitPublisher {
     pub fn new(config: &ServerConfig, admission: Arc<Admission>) -> Self {
         let mut shares = ListenerShares::current();
         if config.schema_registry_listener().is_some() {
@@ -42,7 +42,7 @@ impl FollowedBounds {
     }
 }
 
-impl MetadataPublisher for FollowedBounds {
+impl MetadataPublisher for ConnectionLimitPublisher {
     fn name(&self) -> &str {
         "connection bounds"
     }

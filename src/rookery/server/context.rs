@@ -47,6 +47,7 @@ pub struct NodeContext {
     pub metadata: MetadataCell,
     pub quorum_admin: QuorumAdmin,
     pub publishers: Arc<LatePublishers>,
+    /// The peer-port endpoint for the requests of other brokers' replicas.
     pub replica_lane: ReplicaLane,
     pub transaction_service: Arc<TransactionService>,
     pub group_summaries: Arc<GroupSummaries>,
@@ -55,6 +56,8 @@ pub struct NodeContext {
     pub history: History,
     pub clients: Arc<NodeClients>,
     pub reporter: Reporter,
+    /// Serves the Kafka requests that another component, such as the HTTP API, sends on behalf of a
+    /// principal.
     pub envelopes: Arc<EnvelopeService>,
     pub mirrors: Arc<MirrorService>,
     pub schemas: Arc<Registry>,
@@ -89,6 +92,7 @@ impl NodeContext {
             tasks.spawn(oidc.run(tasks.stop_token()));
         }
         let clock = NodeClock::start();
+        // Nothing may expire by time until `spawn_clock_monitor` has checked the wall clock.
         pool.stalls().clock().pause();
         let share_memory = config.limits.memory.share_groups();
         let config = Arc::new(config);

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node polls, and each response lists every broker, so a large cluster polls less often.
 const POLL_INTERVAL_PER_BROKER: Duration = Duration::from_millis(20);
+/// How often to check whether the node has formed or joined a cluster.
 const FORMATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longer than an election, including the time spent waiting for a controller that hangs.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

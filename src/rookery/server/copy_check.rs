@@ -18,6 +18,7 @@ const EXIT_MAX: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_secs(1);
 const FORMER_ADDRESS_ATTEMPTS: usize = 5;
 
+/// Looks for another process with this node's cluster id and node id.
 pub struct CopyCheck {
     me: PeerIdentity,
     config: Arc<ServerConfig>,

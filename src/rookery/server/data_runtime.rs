@@ -31,6 +31,7 @@ pub fn build() -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     let surplus = thread_limit().map(|limit| limit.saturating_sub(THREADS_MIN));
+    // The other threads' bursts get up to half of the surplus, and this runtime gets the rest.
     let runtime_threads =
         surplus.map(|surplus| THREADS_MIN - OTHER_THREADS + surplus - OTHER_BURST_THREADS.min(surplus / 2));
     if let Some(runtime_threads) = runtime_threads.filter(|count| *count < cores + BLOCKING_THREADS_MAX) {

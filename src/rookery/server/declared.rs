@@ -123,8 +123,9 @@ impl Declared {
                         }
                         view.applying.unready_until.lock().take();
                     }
-                    let is_shown = view.applying.not_ready().is_none();
-                    if is_shown && view.applying.failure.lock().replace(cause.clone()).as_ref() != Some(&cause) {
+                    // While the broker is not ready yet, a retriable failure is expected.
+                    let is_reportable = view.applying.not_ready().is_none();
+                    if is_reportable && view.applying.failure.lock().replace(cause.clone()).as_ref() != Some(&cause) {
                         tracing::error!("cannot apply the declared resources, and will retry: {cause}");
                     }
                     sleep(pause).await;

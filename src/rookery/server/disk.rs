@@ -60,6 +60,7 @@ pub async fn open_directory(config: &ServerConfig) -> Result<DataDirectory, Star
 /// The locked directories of `log.dirs` after the first.
 pub type OtherDirectories = Vec<Result<DataDirectory, UnavailableDirectory>>;
 
+/// Locks the other log directories of a broker, and returns them with `first`.
 pub async fn open_others(
     config: &ServerConfig,
     mut first: DataDirectory,
@@ -76,7 +77,7 @@ pub async fn open_others(
 /// The disk that holds the data directory.
 pub struct Disk {
     pub space: Arc<SpaceWatch>,
-    /// What the start is waiting for, as the HTTP API reports it.
+    /// What the start is waiting for, for the HTTP API. `None` if it is not waiting.
     pub obstacle: watch::Sender<Option<String>>,
     /// The background I/O budget of each device.
     budgets: Mutex<BTreeMap<u64, IoBudget>>,

@@ -75,7 +75,8 @@ fn unmounted(path: &Path, fstab: &str, mountinfo: &str) -> Option<PathBuf> {
     let expected = points.filter(|point| path.starts_with(point)).max()?;
     let mounts: Vec<Mount<'_>> = mountinfo.lines().filter_map(Mount::parse).collect();
     let holds_path = |mount: &Mount<'_>| mount.point.starts_with(&expected) && path.starts_with(&mount.point);
-    let is_mounted = mounts.iter().any(|mount| holds_path(mount) && !mounts.iter().any(|outer| mount.repeats(outer)));
+    let is_mounted =
+        mounts.iter().any(|mount| holds_path(mount) && !mounts.iter().any(|outer| mount.is_self_bind_within(outer)));
     (!is_mounted).then_some(expected)
 }
 
@@ -99,7 +100,7 @@ impl<'a> Mount<'a> {
 
     /// Whether this only binds a directory of `outer` onto itself, as systemd does for each path
     /// that a service may write.
-    fn repeats(&self, outer: &Self) -> bool {
+    fn is_self_bind_within(&self, outer: &Self) -> bool {
         let rest = self.point.strip_prefix(&outer.point).ok().filter(|_| self.point != outer.point);
         !self.is_subvolume && self.device == outer.device && rest.is_some_and(|rest| outer.root.join(rest) == self.root)
     }

@@ -52,7 +52,8 @@ impl EnvelopeDispatcher {
         }
         let held = timeout(BUDGET_TIMEOUT, self.budget.take(frame.len())).await.map_err(|_| PeerError::Overloaded)?;
         let handlers = self.handlers.upgrade().filter(|_| !self.stop.is_cancelled()).ok_or(PeerError::ShuttingDown)?;
-        // The other requests only serve the routes, and say nothing about an application.
+        // Only Produce and Fetch are listed among the node's clients. The HTTP API's other requests
+        // say nothing about an application. A frame begins with its API key.
         let has_records =
             [ApiKey::Produce, ApiKey::Fetch].iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()));
         let listed = (has_records && !origin.principal.is_node()).then(|| self.clients.open(origin.address, None));

@@ -25,6 +25,7 @@ impl Source for View {
         findings.extend(self.shares.get().and_then(|shares| queue_finding(&shares.stalled(), &image)));
         if let Some(replicas) = self.replicas.get() {
             findings.extend(compaction_findings(&replicas.compaction_problems(), &image));
+            // A *hold* keeps retention from deleting records that a group has not finished.
             findings.extend(replicas.hold_findings());
             if replicas.may_have_damage() {
                 findings.extend(damage_findings(replicas.damage()));

@@ -35,6 +35,7 @@ pub async fn ensure(node: &NodeContext) -> Result<(), StartError> {
     if user.is_empty() {
         return Ok(());
     }
+    // Waits for the record that has formed the cluster.
     let _ = node.metadata.images().wait_for(|image| image.cluster.formation().is_some()).await;
     let image = node.metadata.image();
     if first_admin(&image).is_some() {

@@ -20,6 +20,7 @@ pub async fn create(node: &NodeContext, me: QuorumNodeId) -> Result<(), StartErr
     if sasl.first_users.is_empty() {
         return Ok(());
     }
+    // The *formation* is the record of the cluster's id and initial voters.
     let _ = node.metadata.images().wait_for(|image| image.cluster.formation().is_some()).await;
     // Evidence: the cluster was formed with this very directory, which has never served it.
     if !node.metadata.image().cluster.formation().is_some_and(|formation| formation.voters.contains(&me)) {

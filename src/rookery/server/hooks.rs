@@ -33,6 +33,7 @@ pub struct DirectoryReports {
     losses: Mutex<Losses>,
 }
 
+/// How far the report of a store's data loss has come.
 struct Losses {
     /// The store generation whose logs were checked last.
     checked: StoreGeneration,
@@ -195,6 +196,8 @@ impl BrokerHooks for Hooks {
         }
     }
 
+    /// For each directory, its store's synced *stamp*: the id of the newest metadata that this
+    /// broker has acted on.
     fn stamps(&self) -> Vec<Option<Stamp>> {
         self.replicas.stores().iter().map(|store| store.as_ref().ok()?.logs().stamp().synced()).collect()
     }

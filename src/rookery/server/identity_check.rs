@@ -43,13 +43,15 @@ impl IdentityCheck {
     /// voter has responded as expected, or the list turns out to be outdated.
     pub async fn run(self) -> Option<String> {
         let mut confirmed = BTreeSet::new();
+        // Another process with this node's id, and when it first responded.
         let mut other: Option<(IncarnationId, Instant)> = None;
         let mut foreign_since = None;
         loop {
-            let unknown: Vec<&Voter> = self.voters.iter().filter(|v| !confirmed.contains(&v.node_id)).collect();
-            let results = join_all(unknown.iter().map(|v| self.probe_voter(v.node_id, v.address.to_string()))).await;
+            let unconfirmed: Vec<&Voter> = self.voters.iter().filter(|v| !confirmed.contains(&v.node_id)).collect();
+            let results =
+                join_all(unconfirmed.iter().map(|v| self.probe_voter(v.node_id, v.address.to_string()))).await;
             let mut foreign = Vec::new();
-            for (voter, result) in unknown.into_iter().zip(results) {
+            for (voter, result) in unconfirmed.into_iter().zip(results) {
                 match result {
                     ProbeResult::Silent => {}
                     ProbeResult::SameCluster => {

@@ -35,6 +35,7 @@ impl IsrRejoin {
     /// registration; an older one shows the ISRs from before the restart.
     pub fn pending(&self, node: NodeId, image: &MetadataImage) -> usize {
         let mut skipped = self.skipped.lock();
+        // All partitions until a check has passed, and then only the skipped ones (rule 4).
         let all = skipped.is_none().then(|| image.topics.partitions()).into_iter().flatten();
         let remaining = skipped.iter().flatten().filter_map(|id| Some((*id, image.topics.partition(*id)?)));
         let outside: Vec<_> = all

@@ -93,7 +93,8 @@ pub struct DirectoryMonitor {
     pub paths: Vec<PathBuf>,
     /// The free space of the directories that have opened.
     pub spaces: Vec<Arc<dyn FreeSpace>>,
-    /// Has the best directory's level, because the controller applies it to all local replicas.
+    /// The summed space. Its level is that of the least full directory, because the controller
+    /// applies the level to all local replicas.
     pub total: watch::Sender<SpaceReading>,
 }
 

@@ -42,6 +42,7 @@ pub fn measure(view: &View) {
     }
     metrics::gauge!("rookery_quorum_is_controller").set(f64::from(u8::from(is_controller)));
     let (mut all, mut offline, mut moving, mut fenced, mut serving) = (0u32, 0u32, 0u32, 0u32, 0u32);
+    // A *retired* broker is fenced and drained: it is cordoned and has no replicas.
     let mut retired = 0u32;
     // Other nodes report zero, so that sums over all nodes are correct.
     if is_controller {
@@ -95,13 +96,15 @@ impl Lines {
     fn render(&self, catalogue: &[Metric], text: &mut String) {
         for Metric { name, kind, help, .. } in catalogue {
             if let Some(lines) = self.0.get(name) {
-                write!(text, "# HELP {name} {help}\n# TYPE {name} {}\n{lines}", kind.as_str()).expect("into a string");
+                write!(text, "# HELP {name} {help}\n# TYPE {name} {}\n{lines}", kind.as_str())
+                    .expect("writing to a String cannot fail");
             }
         }
     }
 
     fn add(&mut self, name: &'static str, labels: &str, value: impl Display) {
-        writeln!(self.0.entry(name).or_default(), "{name}{{{labels}}} {value}").expect("into a string");
+        writeln!(self.0.entry(name).or_default(), "{name}{{{labels}}} {value}")
+            .expect("writing to a String cannot fail");
     }
 }
 
@@ -198,7 +201,8 @@ fn add_partitions(view: &View, lines: &mut Lines) {
     let image = view.metadata.image();
     for partition in replicas.partitions() {
         let Some(topic) = image.topics.by_id(partition.id().topic_id) else { continue };
-        if partition.role().0 != Role::Leader {
+        let (role, _) = partition.role();
+        if role != Role::Leader {
             continue;
         }
         let log = partition.log();

@@ -32,7 +32,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Reclaim needs no outage, so it gets this long to clear a damaged table.
 const REBUILD_AFTER: Duration = Duration::from_secs(600);
 
-pub struct OldStores {
+/// The task that applies the table above to one log directory.
+pub struct IndexRepair {
     pub me: NodeId,
     pub path: PathBuf,
     pub store: Arc<LocalStore>,
@@ -40,13 +41,14 @@ pub struct OldStores {
     pub images: watch::Receiver<Arc<MetadataImage>>,
 }
 
-impl OldStores {
+impl IndexRepair {
     /// Runs until the future is dropped.
     pub async fn run(self, stalls: Stalls) {
         let mut stall =
             stalls.guard(Work::new(Kind::Storage, format!("delete an old store in {}", self.path.display())));
         let mut offline = stalls.guard(Work::new(Kind::Storage, format!("serve the logs in {}", self.path.display())));
-        let mut has_salvaged = None;
+        // The store generation that was checked last, and whether a log then had a salvage loss.
+        let mut salvage_check = None;
         let mut intact_at = Instant::now();
         let mut rebuild_after = REBUILD_AFTER;
         // Only opening the store can create an old store.
@@ -62,9 +64,9 @@ impl OldStores {
             let logs = self.store.logs();
             let image = self.images.borrow().clone();
             if last_recorded != Some((image.offset, logs.log_count())) {
-                let is_noted =
-                    self.note_replication(&logs, &image).await && self.note_names(&logs, &image, &mut names).await;
-                last_recorded = is_noted.then(|| (image.offset, logs.log_count()));
+                let is_recorded = self.record_replication(&logs, &image).await
+                    && self.record_topic_names(&logs, &image, &mut names).await;
+                last_recorded = is_recorded.then(|| (image.offset, logs.log_count()));
             }
             if logs.store().damaged_tables() == 0 {
                 intact_at = Instant::now();
@@ -81,9 +83,9 @@ impl OldStores {
                 Some(cause) => offline.failed(cause),
                 None => offline.succeeded(),
             }
-            if has_salvaged != Some((logs.generation(), false)) {
+            if salvage_check != Some((logs.generation(), false)) {
                 self.replicas.reconsider_salvaged(&logs, generation_without_old_store != Some(logs.generation()));
-                has_salvaged = Some((logs.generation(), logs.logs().iter().any(|log| log.salvage_loss().is_some())));
+                salvage_check = Some((logs.generation(), logs.logs().iter().any(|log| log.salvage_loss().is_some())));
             }
             if generation_without_old_store == Some(logs.generation()) {
                 continue;
@@ -116,7 +118,7 @@ impl OldStores {
     }
 
     /// Records whether all logs have another replica in sync. Returns whether that was done.
-    async fn note_replication(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
+    async fn record_replication(&self, logs: &LogDirectory, image: &MetadataImage) -> bool {
         let is_replicated = logs.log_count() > 0 && self.has_other_in_sync_replicas(logs, image);
         let path = self.path.clone();
         blocking(move || salvage::note_replicated(&path, is_replicated).is_ok()).await == Some(true)
@@ -124,7 +126,7 @@ impl OldStores {
 
     /// Writes the names of the logs' topics to the directory if they differ from `stored`, and
     /// updates `stored`. Returns false after a failure.
-    async fn note_names(&self, logs: &LogDirectory, image: &MetadataImage, stored: &mut TopicNames) -> bool {
+    async fn record_topic_names(&self, logs: &LogDirectory, image: &MetadataImage, stored: &mut TopicNames) -> bool {
         let ids: BTreeSet<_> = logs.logs().iter().map(|log| log.topic_id_partition().topic_id).collect();
         let names: TopicNames = ids.into_iter().filter_map(|id| Some((id, NamedTopic::of(id, image)?))).collect();
         if names == *stored {

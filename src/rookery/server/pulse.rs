@@ -14,8 +14,10 @@ pub async fn run_while_responsive<T>(watched: Handle, work: impl Future<Output =
     tokio::pin!(work);
     loop {
         let mut probe = watched.spawn(async {});
-        let has_run =
-            async { tokio::join!(timeout(STALL_TIMEOUT, &mut probe), sleep(until_tick(CHECK_INTERVAL))).0.is_ok() };
+        let has_run = async {
+            let (probed, ()) = tokio::join!(timeout(STALL_TIMEOUT, &mut probe), sleep(until_tick(CHECK_INTERVAL)));
+            probed.is_ok()
+        };
         let has_run = tokio::select! {
             done = &mut work => return done,
             has_run = has_run => has_run,

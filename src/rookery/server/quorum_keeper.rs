@@ -33,10 +33,11 @@ use tokio_util::sync::CancellationToken;
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reopens the metadata log after a disk failure.
-pub struct QuorumKeeper {
+pub struct QuorumSupervisor {
     pub quorum: MetadataQuorum,
     /// The data directory.
     pub path: PathBuf,
+    /// How often the log records its latest commit in the file `sync.mark`.
     pub mark_interval: Duration,
     /// The last commit that this process has synced to the log.
     pub synced: SyncedCommit,
@@ -45,18 +46,18 @@ pub struct QuorumKeeper {
     pub space: Arc<dyn FreeSpace>,
 }
 
-impl QuorumKeeper {
+impl QuorumSupervisor {
     /// Reopens the log after each disk failure. Returns only if the node cannot continue, with the
     /// reason. Never returns after `stop`.
     pub async fn run(self, stop: CancellationToken) -> String {
         metrics::gauge!("rookery_quorum_offline").set(0.0);
         tokio::select! {
             () = stop.cancelled() => pending().await,
-            why = self.keep() => why,
+            why = self.reopen_after_failures() => why,
         }
     }
 
-    async fn keep(&self) -> String {
+    async fn reopen_after_failures(&self) -> String {
         let mut backoff = ReopenBackoff::default();
         loop {
             let why = self.wait_for_failure().await;

@@ -49,6 +49,7 @@ pub async fn start(node: &NodeContext) -> Result<(), StartError> {
 
 async fn check_log(config: &ServerConfig, quorum: &MetadataQuorum, pool: &PeerPool) -> Result<(), StartError> {
     let log_end = quorum.status().log_end;
+    // An empty log has no history that could conflict.
     if log_end.0 < 0 {
         return Ok(());
     }
@@ -78,6 +79,7 @@ fn yields_to(own: &MetadataState, other: &MetadataState) -> bool {
         && (own.offset, &own.first_voters) < (other.offset, &other.first_voters)
 }
 
+/// Stops the node if its replicas run on metadata from before a recovery.
 fn watch_replicas(node: &NodeContext) {
     let mut images = node.metadata.images();
     let replicas = node.replica_lane.clone();
@@ -97,6 +99,7 @@ fn recovered_at(image: &MetadataImage) -> Option<MetadataOffset> {
     image.cluster.history().recovery().map(|recovery| recovery.offset)
 }
 
+/// Whether a log or image that ends at `offset` is from before the recovery. An empty one is not.
 fn predates(offset: MetadataOffset, recovery: Option<MetadataOffset>) -> bool {
     offset.0 >= 0 && Some(offset) < recovery
 }

@@ -139,6 +139,8 @@ pub fn registration(config: &ServerConfig, cluster_id: ClusterId, incarnation: I
     if let Some(range) = features.get_mut(FeatureLevel::METADATA_7.name).filter(|_| config.log_dirs().len() > 1) {
         range.min = FeatureLevel::METADATA_7.level;
     }
+    // The registration declares this broker's static defaults as features (`setting:NAME=VALUE`),
+    // so that the other nodes know them. See `retention_defaults`.
     for def in retention_defaults::OF_RECORDS.into_iter().filter_map(config_def::topic_config_of_broker_config) {
         let value = config.topic_configs.number(&MetadataImage::empty(), "", def.name);
         features.extend([retention_defaults::declare(def.broker_name, value)]);
@@ -189,7 +191,8 @@ pub fn durability_warnings(config: &ServerConfig, image: &MetadataImage) -> Vec<
     let brokers = image.cluster.expected_brokers();
     for name in internal.into_iter().chain([DEFAULT_REPLICATION_FACTOR]).filter(|name| config.settings.is_set(name)) {
         let Ok(factor) = config.settings.number::<usize>(name) else { continue };
-        let has_own_minimum = name == internal[1] && config.settings.is_set("transaction.state.log.min.isr");
+        let has_own_minimum = name == "transaction.state.log.replication.factor"
+            && config.settings.is_set("transaction.state.log.min.isr");
         let has_minimum = has_own_minimum
             || config.settings.is_set(config_def::MIN_INSYNC_REPLICAS)
             || image.configs.cluster(config_def::MIN_INSYNC_REPLICAS).is_some();

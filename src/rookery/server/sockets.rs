@@ -101,6 +101,7 @@ async fn bind_peer(
         let mut controller_ports = Vec::new();
         for controller in voters.chain(config.bootstrap_servers()).filter(|at| at.port >= address.port()) {
             let mut found = lookup_host(controller.bind_address()).await.into_iter().flatten();
+            // Binding succeeds only for an address of this host.
             if found.any(|found| UdpSocket::bind((found.ip(), 0)).is_ok()) {
                 controller_ports.push(controller.port);
             }
@@ -132,6 +133,7 @@ async fn bind_peer(
         ListenerError { address: address.to_string(), reason }
     })?;
     let advertised = resolve_all("advertised.peer.listener", &config.peer_advertised).await?;
+    // Of the advertised name's addresses, gossip prefers one that reaches the bound socket.
     let is_bound = |found: &&SocketAddr| match address.ip().is_unspecified() {
         true => address.is_ipv6() || found.is_ipv4(),
         false => found.ip() == address.ip(),

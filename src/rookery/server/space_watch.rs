@@ -196,6 +196,7 @@ impl SpaceWatch {
 
     fn measure_with(&self, gauge: &mut SpaceGauge) -> bool {
         let unflushed = self.store.get().map_or(0, |store| store.unflushed_bytes());
+        // Space that is free now but spoken for: by unflushed writes, and by a missing reserve.
         let owed = unflushed.saturating_add(self.reserve.owed());
         let space = match FileSystemSpace::of(&self.path) {
             Ok(space) => space,
@@ -212,6 +213,7 @@ impl SpaceWatch {
         let watermark_min = if self.reserve.is_released() { self.reserve.size() } else { 0 };
         let level = gauge.measure(space, owed, watermark_min);
         let soft = self.watermarks.within(space.total).soft;
+        // 125% of the soft watermark, as `FreeSpace::spare_bytes` promises.
         let kept_free = owed.saturating_add(soft.max(watermark_min) / 4 * 5);
         self.spare_bytes.store(space.available.saturating_sub(kept_free), Ordering::Relaxed);
         self.publish(level, space, unflushed);
@@ -238,6 +240,7 @@ impl SpaceWatch {
         let is_short = self.reading.borrow().level != DiskSpace::Ample;
         let is_explained = is_short && self.quota.is_known() && self.reserve.is_released();
         let probe_bytes = self.reserve.size().max(PROBE_BYTES_MIN);
+        // If the file system reports plenty of space although a write failed, a quota may apply.
         let claims_space = FileSystemSpace::of(&self.path).is_ok_and(|space| space.available >= 2 * probe_bytes);
         let limit = if claims_space && !is_explained { self.quota.learn(probe_bytes) } else { None };
         let released = self.reserve.release();

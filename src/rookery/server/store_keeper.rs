@@ -1,5 +1,5 @@
-//! Supervises the store of one log directory: passes its free space to the replicas, and reopens it
-//! after it has gone offline.
+//! Supervises the *store* that holds one log directory's partition logs: passes its free space to
+//! the replicas, and reopens it after it has gone offline.
 //!
 //! # States
 //!
@@ -8,9 +8,9 @@
 //! | online | offline | a commit failed (`ReplicaManager::store_failure`); the replicas have resigned by then |
 //! | offline | online | it was closed and reopened; its replicas wait for new leader epochs |
 //!
-//! A failed commit is final for the open store (architecture, invariant 10). The keeper reports it
-//! to the controller, which moves the leaderships away. It then closes the store and reopens it as
-//! a new generation:
+//! A failed commit is final for the open store (architecture, invariant 10). The supervisor reports
+//! it to the controller, which moves the leaderships away. It then closes the store and reopens it
+//! as a new generation:
 //!
 //! - After a full disk, it uses the space that the reserve file has set aside or, if that is used
 //!   up, waits until enough space is free.
@@ -18,9 +18,9 @@
 //!   once is likely to fail again, and every reopen moves leaderships.
 //!
 //! The store writes and syncs everything that it recovers before it accepts new writes, so nothing
-//! depends on pages that the failed sync left only in memory. The keeper then reports the directory
-//! as online and reopened. The controller gives a new leader epoch to every partition that this
-//! broker leads according to the metadata (invariant 5).
+//! depends on pages that the failed sync left only in memory. The supervisor then reports the
+//! directory as online and reopened. The controller gives a new leader epoch to every partition
+//! that this broker leads according to the metadata (invariant 5).
 //!
 //! If the reopened store lacks synced data, the other nodes must see that as a broker restart. The
 //! replicas get its logs only once the loss is committed with a new broker epoch, and the local
@@ -28,9 +28,9 @@
 //! elected on the strength of records that it has lost. The fetch positions that leaders recorded
 //! earlier, and their ISR proposals in flight, belong to the old broker epoch.
 //!
-//! The keeper also reports failed logs whenever the replica manager signals them, until they are in
-//! the metadata. It reports the directory's state whenever the metadata differs from it, because a
-//! report may be lost or overtaken by a later one.
+//! The supervisor also reports failed logs whenever the replica manager signals them, until they
+//! are in the metadata. It reports the directory's state whenever the metadata differs from it,
+//! because a report may be lost or overtaken by a later one.
 //!
 //! Each directory has one such task, so this module needs no lock.
 
@@ -50,7 +50,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// Supervises the store of one log directory.
-pub struct StoreKeeper {
+pub struct StoreSupervisor {
     pub store: Arc<dyn LogStore>,
     pub logs: LogConfig,
     pub clock: Arc<dyn Clock>,
@@ -67,7 +67,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a report normally takes to appear in the metadata.
 const REPORT_RETRY: Duration = Duration::from_millis(500);
 
-impl StoreKeeper {
+impl StoreSupervisor {
     /// Runs until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let working = async {
@@ -134,7 +134,8 @@ impl StoreKeeper {
         }
     }
 
-    /// Reports failed and replaced logs. The keeper of the first online directory does so for all.
+    /// Reports failed and replaced logs. The supervisor of the first online directory does so for
+    /// all.
     async fn report_logs(&self) {
         let mut failed_logs = self.replicas.log_failures();
         while failed_logs.changed().await.is_ok() {

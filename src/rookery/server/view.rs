@@ -46,7 +46,7 @@ use tokio::sync::watch;
 
 /// A commit that is pending for longer is shown as a disk stall. The controller moves leaderships
 /// at about that time.
-const STALL_SHOWN: Duration = Duration::from_secs(1);
+const STALL_REPORTED_AFTER: Duration = Duration::from_secs(1);
 
 /// A node's state for the admin API. The parts that have not started yet are empty.
 pub struct View {
@@ -66,6 +66,7 @@ pub struct View {
     pub(super) schemas: Arc<Registry>,
     pub controller_watch: ControllerWatch,
     pub isr_rejoin: IsrRejoin,
+    /// The progress of `apply.files`.
     pub(super) applying: ApplyStatus,
     pub broker: OnceLock<watch::Receiver<BrokerState>>,
     /// Whether the data directory has stored the cluster id, which `quorum recover` needs.
@@ -176,6 +177,7 @@ impl View {
 
 impl NodeView for View {
     fn not_ready(&self) -> Vec<String> {
+        // An *exclusion* keeps a node out of the quorum after a disk rollback.
         let mut reasons = Vec::from_iter(exclusion(&self.metadata));
         if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get()
             && let Some(failure) = quorum.failure()
@@ -187,7 +189,7 @@ impl NodeView for View {
         if let Some(LocalMetadata::Voter { quorum, .. }) = self.metadata.get() {
             reasons.extend(self.missing_vote());
             let stalled = quorum.disk_stall();
-            if stalled > STALL_SHOWN && quorum.failure().is_none() {
+            if stalled > STALL_REPORTED_AFTER && quorum.failure().is_none() {
                 reasons.push(format!(
                     "the disk of the metadata log is stalled: no response for {stalled:.1?}; this node fetches \
                      metadata from the other voters"
@@ -232,7 +234,7 @@ impl NodeView for View {
                 .filter_map(|logs| logs.store().oldest_unfinished_commit_age())
                 .max()
                 .unwrap_or_default();
-            if oldest > STALL_SHOWN {
+            if oldest > STALL_REPORTED_AFTER {
                 reasons.push(format!(
                     "the disk of the data directory is stalled: a write has been pending for {oldest:.1?}"
                 ));

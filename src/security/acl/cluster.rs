@@ -11,7 +11,8 @@
 //!    deny. Before `metadata.version` 7, it has this node's own settings.
 //! 2. Fenced brokers count only if no other node enforces ACLs. So stopping a broker undoes its
 //!    wrong `super.users`, and stopping all enforcing brokers opens nothing.
-//! 3. The result is a new authorizer when groups begin to count, so that no cached decision
+//! 3. The result is a new authorizer when ACLs for user groups begin to apply (`metadata.version`
+//! 8), so that no cached decision
 //!    outlives that change.
 
 use super::denials::Denials;
@@ -111,6 +112,7 @@ impl ClusterAuthorizer {
         let stricter = image.cluster.authorizers().filter(|(node, other)| *node != self.node && is_stricter(other));
         let (fenced, running): (Vec<_>, Vec<_>) =
             stricter.partition(|(node, _)| image.cluster.broker(*node).is_some_and(|broker| broker.fenced));
+        // Invariant 2.
         if running.is_empty() && own.is_none() { fenced } else { running }
     }
 

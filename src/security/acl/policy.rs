@@ -144,6 +144,7 @@ impl Policy {
     pub fn from_settings(settings: &Settings) -> Result<Self, ConfigError> {
         // Not commas, which the subject of a certificate contains.
         let names = settings.text("super.users").split(';').map(str::trim).filter(|name| !name.is_empty());
+        // A list with commas by mistake would otherwise parse as one name.
         let parse = |name: &str| Principal::parse(name).filter(|_| !name.replace(' ', "").contains(",User:"));
         let super_users = names.map(|name| Some(parse(name)?.to_string())).collect::<Option<_>>();
         let super_users = super_users.ok_or_else(|| settings.invalid("super.users", "User:NAME, separated by `;`"))?;
@@ -300,6 +301,7 @@ pub fn distinct_clients(image: &AclsImage, topics: [&str; 2]) -> Vec<(Principal,
         let denies = acls.iter().filter(|acl| acl.permission == AclPermission::Deny);
         UserGroups::stored(denies.filter_map(|acl| acl.principal.strip_prefix(UserGroups::PREFIX)))
     };
+    // A client may also claim the groups that only the second topic denies.
     let denied_first = denied_groups(&image.applying_to_groups(ResourceType::Topic, topics[0]));
     let denied_second = UserGroups::stored(denied_groups(&acls).names().filter(|name| !denied_first.contains(name)));
     for acl in acls {

@@ -47,7 +47,7 @@ impl Audit {
     }
 
     /// Begins a change by a request that producers or consumers also send. It reserves no space,
-    /// and its entry is limited like that of a login. In a series, a failure is not recorded.
+    /// and its entry is rate-limited like that of a login. In a series, a failure is not recorded.
     pub fn begin_client_change(
         &self,
         actor: Actor<'_>,

@@ -215,6 +215,7 @@ impl AuditLog {
         NodeId(self.config.node)
     }
 
+    /// Queues an event that is rate-limited, such as a login or a denial.
     fn observe(&self, event: AuditEvent) {
         if self.queue.lock().observe(event) {
             self.queue_changed.notify_one();

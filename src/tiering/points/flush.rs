@@ -44,7 +44,7 @@ pub(super) async fn all(tiering: &Arc<Tiering>, wait: Duration, is_requested: bo
         set.extend(partitions_of(topic).map(|id| (id, None)));
     }
     request_targets(tiering, &image, &mut deferred, false).await;
-    finish(tiering, &mut pending, Instant::now() + wait, is_requested).await;
+    wait_for_uploads(tiering, &mut pending, Instant::now() + wait, is_requested).await;
     Flushed { began: image, is_requested, late: pending.into_keys().collect(), deferred }
 }
 
@@ -69,7 +69,7 @@ impl Flushed {
                 self.late.insert(id);
                 return image;
             }
-            finish(tiering, &mut pending, deadline, self.is_requested).await;
+            wait_for_uploads(tiering, &mut pending, deadline, self.is_requested).await;
         }
     }
 
@@ -90,6 +90,7 @@ impl Flushed {
             }
         }
         for topic in self.began.topics.iter() {
+            // The topic's tiering was switched on during the round, so it was not flushed.
             if image.tiered_since(topic.id) > self.began.tiered_since(topic.id) {
                 incomplete.extend(partitions_of(topic));
             }
@@ -108,7 +109,7 @@ fn is_awaited(tiering: &Tiering, image: &MetadataImage, id: TopicId, is_requeste
     config.is_some_and(|config| !config.copy_disabled && (is_requested || config.compacted || !config.has_copy_lag()))
 }
 
-async fn finish(tiering: &Arc<Tiering>, pending: &mut PendingTargets, deadline: Instant, is_requested: bool) {
+async fn wait_for_uploads(tiering: &Arc<Tiering>, pending: &mut PendingTargets, deadline: Instant, is_requested: bool) {
     let mut polls = POLLS;
     while !pending.is_empty() && Instant::now() < deadline {
         request_targets(tiering, &tiering.image(), pending, is_requested).await;
@@ -117,6 +118,7 @@ async fn finish(tiering: &Arc<Tiering>, pending: &mut PendingTargets, deadline: 
     }
 }
 
+/// Drops the partitions whose pointers have reached their targets, or that are no longer tiered.
 fn drop_covered(image: &MetadataImage, pending: &mut PendingTargets) {
     pending.retain(|id, requested| {
         let is_covered = requested.is_some_and(|(_, target)| target.is_covered_by(image.remote_pointer(*id)));

@@ -5,6 +5,8 @@
 //! Manifests are deleted first, so one that exists has all its objects. A cluster that takes over
 //! the bucket and a leader with rolled-back metadata rely on that. A key that does not parse is
 //! never deleted.
+//!
+//! An object's *generation* is a number in its key that rises with each new manifest.
 
 use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::tiering::ObjectId;

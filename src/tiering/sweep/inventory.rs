@@ -33,7 +33,7 @@ impl Inventory {
             while !may_delete(tiering) {
                 sleep(super::INTERVAL_MIN).await;
             }
-            let result = self.take(tiering).await;
+            let result = self.find_strays(tiering).await;
             let bytes = result.inspect_err(|error| tracing::warn!(%error, "cannot list the bucket")).ok();
             tiering.sweep.0.lock().stored_bytes = bytes;
             sleep(listing_interval(tiering)).await;
@@ -41,7 +41,7 @@ impl Inventory {
     }
 
     /// Lists the bucket to find strays, and returns the size of all objects.
-    async fn take(&self, tiering: &Tiering) -> Result<u64, RemoteError> {
+    async fn find_strays(&self, tiering: &Tiering) -> Result<u64, RemoteError> {
         let mut folders = vec![keys::OWNER.to_owned(), keys::POINTS.to_owned(), keys::PROBE.to_owned()];
         for name in tiering.bucket.folders(keys::TOPICS).await? {
             folders.push(format!("{}/{name}", keys::TOPICS));

@@ -107,6 +107,7 @@ async fn run_passes(tiering: &Arc<Tiering>, inventory: &Inventory) {
     }
 }
 
+/// The wall clock, unless the clock guard distrusts it (invariant 6).
 fn trusted_time(tiering: &Tiering) -> Option<i64> {
     let now_ms = tiering.clock.wall_ms();
     tiering.pool.stalls().clock().trusts(now_ms).then_some(now_ms)
@@ -143,6 +144,7 @@ async fn pass(tiering: &Arc<Tiering>, inventory: &Inventory, swept: &mut SweptFo
     result
 }
 
+/// Whether the image neither tiers the topic nor has reserved its id for a topic restore.
 fn is_unused(floor: &MetadataImage, id: TopicId) -> bool {
     !floor.is_tiered(id) && floor.bucket_claim().is_none_or(|claim| claim.reserved_topic != Some(id))
 }

@@ -4,7 +4,8 @@
 //! A partition's *pointer* is its entry in the cluster metadata that names its manifest (its list
 //! of segments) in the bucket. To *adopt* records is to take them over from another manifest in the
 //! partition's folder. An object's *generation* is a number in its key that rises with each new
-//! pointer. The *sweep* deletes unused objects.
+//! pointer. The *sweep* deletes unused objects. A *witness* is anything that the replica still
+//! knows of the records.
 //!
 //! # Invariants
 //!
@@ -83,6 +84,7 @@ impl<'a> Adoption<'a> {
     pub async fn choose(&self, needed_end: i64) -> Result<Choice, TieringError> {
         let Survey { pointer, log_start, local_start, log_end, compacted, .. } = self.survey;
         let bucket = &self.transfer.bucket;
+        // The highest log start that invariant 3 allows.
         let start_max = if local_start < log_end { local_start.max(log_start) } else { needed_end };
         let mut lineage = Lineage::new(self.transfer, self.log, pointer, compacted);
         let mut best = None;
@@ -185,6 +187,7 @@ impl<'a> Adoption<'a> {
         Ok(manifest)
     }
 
+    /// Writes the manifest's last segment again without its records from `end` on, if it has any.
     async fn cut(&self, manifest: &mut Manifest, end: i64) -> Result<(), TieringError> {
         let Some(last) = manifest.recent().last().copied().filter(|last| last.end > end) else { return Ok(()) };
         let bucket = &self.transfer.bucket;

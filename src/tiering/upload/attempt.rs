@@ -54,7 +54,7 @@ pub trait Leadership: Send + Sync {
     fn check(&self) -> Result<(), TieringError>;
     /// The offset at which retention by time must stop, because a share group still needs it.
     fn age_retention_limit(&self) -> BoxFuture<'_, i64>;
-    /// The retention hold, if the topic keeps expired records for consumer groups.
+    /// The retention *hold*, if the topic keeps expired records for consumer groups.
     fn group_hold(&self) -> BoxFuture<'_, Option<GroupHold>>;
     /// Advances the log start, unless the retention differs from that in `decided`. **Blocks.**
     fn expire(&self, offset: i64, decided: &Survey) -> Result<(), TieringError>;
@@ -169,6 +169,7 @@ impl Attempt<'_> {
         Ok(result.err())
     }
 
+    /// The log start that retention by time (`before_ms`) and by size (`excess` bytes) calls for.
     async fn retention_start(
         &self,
         manifest: &Manifest,
@@ -240,6 +241,7 @@ impl Attempt<'_> {
         for put in puts {
             manifest.append(self.finish(put).await?)?;
         }
+        // Invariant 2: the cleaner must not have used records that the bucket may lack.
         let basis_max = if extends_old { start } else { from };
         if survey.compacted && self.log.cleaner_basis() > basis_max {
             return Err(TieringError::Unavailable("the log was compacted during the upload".to_owned()));

@@ -102,8 +102,8 @@ impl Checks {
         }
     }
 
-    fn due(&self, is_suspected: bool) -> Instant {
-        let limit = if is_suspected && !self.findings.has_losses() {
+    fn due(&self, is_loss_suspected: bool) -> Instant {
+        let limit = if is_loss_suspected && !self.findings.has_losses() {
             RECHECK_MIN
         } else if self.has_failed_repair {
             RECHECK_MAX
@@ -149,6 +149,7 @@ impl Uploader {
     }
 
     fn due_folders(&self) -> Vec<TopicIdPartition> {
+        // These partitions keep local records, because a replica has found an object missing.
         let held = self.replicas.held_by_lost_objects();
         let now = Instant::now();
         let led = self.led.lock();

@@ -66,8 +66,9 @@ fn expire_held(uploader: &Uploader, id: TopicIdPartition, hold: &GroupHold) -> R
 /// The records that only the bucket has, given that the local log alone exceeds `retention.bytes`.
 /// The expired records on the disk end at `disk_end`, and can be deleted only after these.
 fn expired_in_bucket(survey: &Survey, cap_bytes: u64, rule_bytes: i64, disk_end: Option<i64>) -> ExpiredRecords {
-    let by_rules = Survey { retention: RetentionLimits::new(-1, rule_bytes), ..*survey };
-    let is_excess = survey.local_excess_bytes() > cap_bytes || by_rules.local_excess_bytes() > 0;
+    // A hold ends at its own cap, and at the retention limit of the cluster's rules for topics.
+    let by_topic_rules = Survey { retention: RetentionLimits::new(-1, rule_bytes), ..*survey };
+    let is_excess = survey.local_excess_bytes() > cap_bytes || by_topic_rules.local_excess_bytes() > 0;
     ExpiredRecords {
         offsets: survey.log_start..survey.local_start,
         bytes: survey.excess_bytes(survey.pointer.map_or(0, |pointer| pointer.bytes)),
@@ -97,9 +98,9 @@ impl Attempt<'_> {
             disk_bytes = measured.ok().and_then(Result::ok).unwrap_or(0);
         }
         let bytes = manifest.bytes().saturating_sub(retained.bytes()) + disk_bytes;
-        let by_rules = Survey { retention: RetentionLimits::new(hold.rule_ms, hold.rule_bytes), ..survey };
-        let excess = bytes.saturating_sub(hold.cap_bytes).max(by_rules.excess_bytes(manifest.bytes()));
-        let excess_end = manifest.retention_start(bucket, by_rules.expired_before_ms(), excess).await?;
+        let by_topic_rules = Survey { retention: RetentionLimits::new(hold.rule_ms, hold.rule_bytes), ..survey };
+        let excess = bytes.saturating_sub(hold.cap_bytes).max(by_topic_rules.excess_bytes(manifest.bytes()));
+        let excess_end = manifest.retention_start(bucket, by_topic_rules.expired_before_ms(), excess).await?;
         let offsets = survey.log_start..expired_end;
         Ok(hold.log_start(&ExpiredRecords { offsets, bytes, excess_end, needs_disk: disk_bytes > 0 }))
     }

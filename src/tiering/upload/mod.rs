@@ -195,7 +195,7 @@ impl Uploader {
                     lag_bytes: if blocked.is_some() { survey.bytes_above } else { survey.ready_bytes },
                     lag_ms: lag.as_millis() as u64,
                 },
-                error: failure.as_ref().map(|failure| failure.0.clone()).or(transaction),
+                error: failure.as_deref().map(|(cause, _)| cause.clone()).or(transaction),
             };
             let is_overdue = lag > overdue || (survey.copy_disabled && survey.bytes_above > 0);
             visit(*id, partition, survey.compacted && is_overdue);
@@ -269,6 +269,7 @@ impl Uploader {
     fn queue_if_due(&self, leader: &TieredLeader, may_write: bool) {
         let id = leader.partition.id();
         let survey = self.survey(leader);
+        // While uploads are impossible or failing, `retention.bytes` must still bound the disk.
         if let Ok(survey) = &survey
             && (!may_write || self.with_led(leader, |led| led.failure.is_some()))
             && !self.replicas.has_group_hold(id)
@@ -277,7 +278,7 @@ impl Uploader {
             tracing::debug!(partition = %id, %error, "failed to apply retention.bytes");
         }
         self.with_led(leader, |led| match survey {
-            Err(error) => self.note_failure(id, led, error.to_string()),
+            Err(error) => self.record_failure(id, led, error.to_string()),
             Ok(_) if led.is_busy || !may_write || led.schedule.backs_off(Instant::now()) => {}
             Ok(survey) => match self.due(led, &survey) {
                 None => led.failure = None,
@@ -324,7 +325,7 @@ impl Uploader {
         Ok(survey)
     }
 
-    fn note_failure(&self, id: TopicIdPartition, led: &mut LedPartition, cause: String) {
+    fn record_failure(&self, id: TopicIdPartition, led: &mut LedPartition, cause: String) {
         let guard = || self.replicas.stalls().guard(Work::new(Kind::Storage, "upload").on(id));
         let mut stall = led.failure.take().map_or_else(guard, |failure| failure.1);
         stall.failed(&cause);
@@ -355,7 +356,7 @@ impl Uploader {
             if let Err(error) = result {
                 tracing::debug!(partition = %id, %error, "upload failed");
                 led.schedule.failed(began, &self.limits, Instant::now());
-                self.note_failure(id, led, error.to_string());
+                self.record_failure(id, led, error.to_string());
             }
         }
         let requeue = move || self.leader(id).map(|leader| self.queue_if_due(&leader, self.may_write()));
@@ -417,7 +418,8 @@ impl Uploader {
 
 /// Applies `retention.bytes` while uploads are impossible or failing. Once the local log alone
 /// exceeds it, every remote record before it has expired. The two starts are then equal, and the
-/// replica's own retention bounds the disk. `hold` does this for a topic with a hold. **Blocks.**
+/// replica's own retention bounds the disk. `hold` does this for a topic that keeps expired records
+/// for consumer groups. **Blocks.**
 fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), ReplicaError> {
     if survey.local_excess_bytes() == 0 {
         return Ok(());

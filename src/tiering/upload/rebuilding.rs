@@ -48,7 +48,7 @@ async fn replace_pointer(uploader: &Uploader, id: TopicIdPartition) -> Result<()
     let image = uploader.image();
     let Some(replica) = uploader.replicas.partition(id) else { return Ok(()) };
     let Some(old) = image.remote_pointer(id).copied().filter(|old| old.log_start < old.end) else { return Ok(()) };
-    let leader_epoch = replica.role().1;
+    let (_, leader_epoch) = replica.role();
     if intact(Manifest::read(bucket, id, old.manifest).await)?.is_some() {
         return Ok(());
     }

@@ -83,7 +83,7 @@ impl Schedule {
         self.target = Some(FlushTarget { log_start, end: target.end.max(other.end), ..target });
     }
 
-    /// Keeps about one arrival for each segment that waits.
+    /// Records when records became ready: about one `Arrival` for each segment that waits.
     pub fn observe(&mut self, survey: &Survey, limits: &Limits, now: Instant) {
         let next = survey.next_offset();
         self.arrivals.retain(|arrival| arrival.end.min(survey.ready_end) > next);
@@ -109,6 +109,8 @@ impl Schedule {
         let segments = self.segments_due(survey, limits, now);
         let mut plan = Plan { segments, replaces: false, is_cautious: self.failures > 1 };
         if survey.compacted && !survey.copy_disabled {
+            // The cleaner has used records that the bucket lacks, so new segments alone could miss
+            // a tombstone.
             let lacks_basis = survey.cleaner_basis > survey.next_offset();
             let has_shrunk = pointer.bytes / 2 > survey.local_bytes
                 && self.replaced_bytes != Some(survey.local_bytes)

@@ -34,8 +34,10 @@ pub struct Survey {
     /// The offset of the image that `pointer` and `generation` come from.
     pub read_at: i64,
     pub pointer: Option<RemotePointer>,
+    /// The number in the keys of new objects. It rises with each pointer.
     pub generation: u64,
     pub log_start: i64,
+    /// The first offset on this broker's disk.
     pub local_start: i64,
     pub high_watermark: i64,
     pub log_end: i64,
@@ -45,6 +47,7 @@ pub struct Survey {
     pub blocked_since: Option<Instant>,
     /// When `remote.copy.lag.*` was last applied to `ready_end`.
     pub lag_applied: Option<Instant>,
+    /// Compaction may have relied on the records below this offset.
     pub cleaner_basis: i64,
     pub local_bytes: u64,
     /// Bytes from [`Self::next_offset`] to `log_end`. Never too low, unless it is an estimate.
@@ -64,6 +67,7 @@ pub struct Survey {
     pub retention: RetentionLimits,
     /// The attempt has kept expired records for a consumer group.
     pub is_held: bool,
+    /// The longest time that a merged segment may span.
     pub merge_span_ms: i64,
 }
 

@@ -123,6 +123,7 @@ impl Fencer {
         let recorded: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
         self.settled.retain(|id| recorded.contains(id));
         self.watched.retain(|id, _| recorded.contains(id));
+        // A running promotion keeps its fence, unless that is an ACL which it now declines.
         topics.retain(|topic| match topic.mirrored.state {
             TopicState::Promoting { fence } => !fence && topic.mirrored.fence == Some(SourceFence::DenyAcl),
             _ => true,
@@ -254,7 +255,8 @@ pub async fn lift(run: &MirrorRun, ids: &[TopicId]) -> Result<(), MirrorError> {
     lift_each(run, &topics, |_| true).await.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
 }
 
-/// Removes the record of each lifted fence that `is_final`. Returns the failures by topic name.
+/// Lifts the fences, and removes the metadata record of each one for which `is_final` holds.
+/// Returns the failures by topic name.
 async fn lift_each(
     run: &MirrorRun,
     topics: &[LocalTopic],

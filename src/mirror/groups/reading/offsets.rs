@@ -198,6 +198,8 @@ fn results_of(request: &OffsetFetchRequest, response: &OffsetFetchResponse) -> V
 }
 
 impl Group {
+    /// The partitions of `topics` for which the group has no offset. Unless `checks_all`, a group
+    /// that has offsets is checked only in its own topics.
     fn without_offsets(&self, topics: &BTreeMap<TopicName, usize>, checks_all: bool) -> Vec<TopicPartition> {
         let own = self.topics();
         let names = if checks_all || own.is_empty() { topics.keys().cloned().collect() } else { own };

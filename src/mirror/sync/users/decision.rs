@@ -17,7 +17,7 @@ const NAMES_MAX: usize = 5;
 // `rookery mirror reverse` selects these two for its prompt by their first four words.
 const ONLY_HERE: &str = "is a local user that the source lacks, and can still log in; if it was deleted there, delete \
                          it here too";
-const KEPT: &str = "is a local user, and keeps its own password instead of the source's";
+const KEEPS_LOCAL_PASSWORD: &str = "is a local user, and keeps its own password instead of the source's";
 const PRIVILEGED: &str = "is not copied, because this name is a super user here or has a local ACL to administer the \
                           cluster; create it with `rookery user create`";
 const LAST_OPERATOR: &str = "is deleted on the source, but stays: no other user with a password may alter this \
@@ -78,7 +78,8 @@ fn users_of(image: &MetadataImage, principal: &str) -> Vec<String> {
 #[derive(Default)]
 pub struct Tally {
     findings: BTreeMap<(bool, String), (Vec<String>, usize)>,
-    /// The users that a handover is about to delete, of which nothing else needs to be said.
+    /// The users that `reverse` is about to delete (`sync/handover.rs`), of which nothing else
+    /// needs to be said.
     skipped: BTreeSet<String>,
 }
 
@@ -121,7 +122,7 @@ impl Comparison<'_> {
                 Err(why) => tally.add(true, &format!("is not copied: {why}"), &user.name),
                 Ok(user) if user.credentials == stored.credentials => {}
                 Ok(user) if self.image.mirrors().owns_user(self.mirror, &user.name) => changes.push(user),
-                Ok(user) if stored.exists() => tally.add(false, KEPT, &user.name),
+                Ok(user) if stored.exists() => tally.add(false, KEEPS_LOCAL_PASSWORD, &user.name),
                 Ok(user)
                     if self.image.mirrors().has_copied(self.mirror, &CopiedEntry::RevokedUser(user.name.clone())) =>
                 {

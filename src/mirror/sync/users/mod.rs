@@ -69,6 +69,7 @@ impl UserSync {
         Self { run, copier: AsyncMutex::default() }
     }
 
+    /// Copies the users, and lists the source's when `next` is due, to report the missing ones.
     pub async fn poll(&self, next: &mut Option<NextListing>) {
         if let Err(error) = self.sync().await {
             tracing::debug!(mirror = self.run.name, %error, "cannot copy users");

@@ -72,15 +72,15 @@ impl Search<'_> {
     }
 
     async fn translate_one(&self, span: Span) -> Result<Translation, String> {
-        let here = |error: String| Side::Local.failed(&error);
-        let there = |error: String| Side::Source.failed(&error);
-        let (count, is_certain) = self.count_unread(&span.unread).await.map_err(here)?;
-        let mut found = self.go_back(&span.source, count).await.map_err(there)?;
+        let local_error = |error: String| Side::Local.failed(&error);
+        let source_error = |error: String| Side::Source.failed(&error);
+        let (count, is_certain) = self.count_unread(&span.unread).await.map_err(local_error)?;
+        let mut found = self.go_back(&span.source, count).await.map_err(source_error)?;
         found.is_exact &= is_certain;
         if !found.is_exact
-            && let Some(unread) = self.read_unread(&span.unread).await.map_err(here)?
+            && let Some(unread) = self.read_unread(&span.unread).await.map_err(local_error)?
         {
-            found.offset = self.skip_read(found.offset..span.source.end, &unread).await.map_err(there)?;
+            found.offset = self.skip_read(found.offset..span.source.end, &unread).await.map_err(source_error)?;
         }
         Ok(found)
     }

@@ -8,7 +8,7 @@ use crate::server::disk::{Disk, MARK_INTERVAL, cannot_open};
 use crate::server::error::StartError;
 use crate::server::identity_check::IdentityCheck;
 use crate::server::log_repair::open_log;
-use crate::server::quorum_keeper::QuorumKeeper;
+use crate::server::quorum_keeper::QuorumSupervisor;
 use crate::server::quorum_membership::{finish_restore, keep_voters_recorded};
 use crate::server::settings;
 use rookery_broker::{LocalMetadata, MetadataObserver, QuorumLane};
@@ -78,7 +78,8 @@ async fn open_voter(
     let synced = log.synced_commit();
     let mut quorum_config = settings::quorum(config, node.quorum_id(), ClusterId::random());
     if is_ephemeral {
-        // The wait protects a voter that has lost its disk. This node has no earlier cluster.
+        // The wait before forming a new cluster protects a voter that has lost its disk. This node
+        // has no earlier cluster.
         quorum_config.formation_patience = Duration::ZERO;
     }
     let parts = VoterParts {
@@ -90,13 +91,14 @@ async fn open_voter(
     };
     let role = MetadataRole::start_voter(node, parts).await.map_err(|error| cannot_open(directory, &error))?;
     let quorum = role.quorum().expect("the role was started as a voter");
+    // `rookery restore` leaves the marker: this log is from a backup, and may lack commits.
     if let Some(restore_marker) = RestoreMarker::find(&config.data_dir) {
         quorum.note_rollback();
         if !config.is_broker {
             tasks.spawn(finish_restore(restore_marker, node.controller_channel(), quorum.images()));
         }
     }
-    let keeper = QuorumKeeper {
+    let supervisor = QuorumSupervisor {
         quorum: quorum.clone(),
         path: config.data_dir.clone(),
         mark_interval: MARK_INTERVAL,
@@ -105,7 +107,7 @@ async fn open_voter(
         bucket: node.bucket_settings(),
         space: disk.space.clone(),
     };
-    tasks.control.spawn(tasks.vital.failure("the metadata quorum", keeper.run(tasks.stop_token())));
+    tasks.control.spawn(tasks.vital.failure("the metadata quorum", supervisor.run(tasks.stop_token())));
     tasks.spawn(keep_voters_recorded(config.data_dir.clone(), quorum.images(), node.pool.stalls().clone()));
     Ok(role)
 }
