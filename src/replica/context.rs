@@ -107,6 +107,7 @@ pub struct ReplicaContext {
     /// The partitions that have a `TieredStep` to take.
     pub(super) tiered: PartitionQueue,
     pub(super) remote: OnceLock<Arc<RemoteLogs>>,
+    /// Another cluster owns the bucket's prefix, or its objects are gone.
     pub(super) is_bucket_foreign: AtomicBool,
     pub(super) topic_configs: Arc<TopicConfigs>,
     pub(super) broker_configs: Arc<BrokerConfigs>,
@@ -308,6 +309,7 @@ impl ReplicaContext {
         heartbeat.is_some_and(|sent| now.saturating_sub(sent) <= self.config.lease)
     }
 
+    /// Whether the leadership was confirmed within the lease time, so that it may serve clients.
     pub(super) fn holds_lease(&self, leader_state: &LeaderState, now: Duration) -> bool {
         self.is_confirmed(leader_state, now.saturating_sub(self.config.lease), now)
     }
@@ -316,6 +318,7 @@ impl ReplicaContext {
     pub(super) fn is_confirmed(&self, leader_state: &LeaderState, since: Duration, now: Duration) -> bool {
         let confirmations = self.confirmations.lock();
         if confirmations.is_isolated {
+            // Only a sole replica cannot have been replaced.
             return leader_state.follower_ids().next().is_none();
         }
         leader_state.is_lease_valid(confirmations.heartbeat, &confirmations.fetches, now, now.saturating_sub(since))

@@ -1,5 +1,6 @@
 //! The errors of replica operations, and their Kafka error codes.
 
+use rookery_protocol::error::ErrorCode;
 use rookery_storage::{AppendError, StorageError};
 
 /// Kafka's OFFSET_OUT_OF_RANGE: the one error of a fetch that a follower acts on.
@@ -109,30 +110,36 @@ impl ReplicaError {
     pub fn kafka_code(&self) -> i16 {
         match self {
             Self::OffsetOutOfRange { .. } | Self::Storage(StorageError::OffsetOutOfRange { .. }) => OFFSET_OUT_OF_RANGE,
-            Self::UnknownTopicOrPartition | Self::Storage(StorageError::Deleted) => 3,
+            Self::UnknownTopicOrPartition | Self::Storage(StorageError::Deleted) => {
+                ErrorCode::UnknownTopicOrPartition.code()
+            }
             // A log that was truncated, or whose store was reopened, has lost its leadership.
             Self::NotLeaderOrFollower
             | Self::Append(AppendError::StaleLeaderEpoch { .. })
-            | Self::Storage(StorageError::Truncated { .. }) => 6,
-            Self::RequestTimedOut | Self::Overloaded | Self::Storage(StorageError::QueueFull { .. }) => 7,
-            Self::NotEnoughReplicas => 19,
-            Self::NotEnoughReplicasAfterAppend => 20,
-            Self::InvalidRequiredAcks(_) => 21,
-            Self::OnlyCompacted | Self::DeletionRefused => 44,
-            Self::Append(AppendError::OutOfOrderSequence { .. }) => 45,
-            Self::Append(AppendError::InvalidProducerEpoch { .. }) => 47,
-            Self::Append(AppendError::TransactionCoordinatorFenced { .. }) => 52,
-            Self::FetchSessionNotFound => 70,
-            Self::InvalidFetchSessionEpoch => 71,
-            Self::FencedLeaderEpoch => 74,
-            Self::UnknownLeaderEpoch => 75,
-            Self::StaleBrokerEpoch => 77,
-            Self::OffsetNotAvailable | Self::RemovalDeferred => 78,
+            | Self::Storage(StorageError::Truncated { .. }) => ErrorCode::NotLeaderOrFollower.code(),
+            Self::RequestTimedOut | Self::Overloaded | Self::Storage(StorageError::QueueFull { .. }) => {
+                ErrorCode::RequestTimedOut.code()
+            }
+            Self::NotEnoughReplicas => ErrorCode::NotEnoughReplicas.code(),
+            Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend.code(),
+            Self::InvalidRequiredAcks(_) => ErrorCode::InvalidRequiredAcks.code(),
+            Self::OnlyCompacted | Self::DeletionRefused => ErrorCode::PolicyViolation.code(),
+            Self::Append(AppendError::OutOfOrderSequence { .. }) => ErrorCode::OutOfOrderSequenceNumber.code(),
+            Self::Append(AppendError::InvalidProducerEpoch { .. }) => ErrorCode::InvalidProducerEpoch.code(),
+            Self::Append(AppendError::TransactionCoordinatorFenced { .. }) => {
+                ErrorCode::TransactionCoordinatorFenced.code()
+            }
+            Self::FetchSessionNotFound => ErrorCode::FetchSessionIdNotFound.code(),
+            Self::InvalidFetchSessionEpoch => ErrorCode::InvalidFetchSessionEpoch.code(),
+            Self::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch.code(),
+            Self::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch.code(),
+            Self::StaleBrokerEpoch => ErrorCode::StaleBrokerEpoch.code(),
+            Self::OffsetNotAvailable | Self::RemovalDeferred => ErrorCode::OffsetNotAvailable.code(),
             Self::Append(AppendError::CorruptBatch(_) | AppendError::NotAtLogEnd { .. })
             | Self::Storage(StorageError::NoIntactCopy(_)) => CORRUPT_MESSAGE,
-            Self::Append(AppendError::InvalidBatch(_)) => 87,
-            Self::UnknownTopicId => 100,
-            Self::InconsistentClusterId => 104,
+            Self::Append(AppendError::InvalidBatch(_)) => ErrorCode::InvalidRecord.code(),
+            Self::UnknownTopicId => ErrorCode::UnknownTopicId.code(),
+            Self::InconsistentClusterId => ErrorCode::InconsistentClusterId.code(),
             Self::ShortOfSpace
             | Self::DecompressionLimit(_)
             | Self::SavedTail(_)

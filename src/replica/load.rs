@@ -136,7 +136,7 @@ impl BrokerLoad {
             if state.adding.contains(&node) {
                 load.copies.push(CopyProgress { partition, size_bytes, end_offset: log.offsets().synced_end });
             }
-            if replica.role().0 == Role::Leader {
+            if matches!(replica.role(), (Role::Leader, _)) {
                 let behind = state.replicas.iter().filter(|id| !state.isr.contains(id) && !state.adding.contains(id));
                 load.lagging_followers += behind.filter(|id| image.cluster.is_active(**id)).count();
                 load.leaders.extend(with_leaders.then(|| replica.meter.take(partition, size_bytes, now)));

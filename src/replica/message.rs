@@ -439,6 +439,7 @@ fn put_sender(out: &mut BytesMut, broker: NodeId, epoch: BrokerEpoch, session: S
     out.put_u32(session.epoch);
 }
 
+/// A cursor over a message, which checks every read against the remaining bytes.
 struct Reader {
     bytes: Bytes,
     length: usize,

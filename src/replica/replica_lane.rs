@@ -63,6 +63,7 @@ impl PeerService for ReplicaLane {
                         }
                         _ => false,
                     };
+                    // 0 accepts the message, and 1 makes the follower repeat it.
                     Ok(vec![Bytes::from_static(if taken { &[0] } else { &[1] })])
                 }
                 kind::BATCH => match (CompactionStates::decode(body, BatchRequest::decode), self.manager.get()) {

@@ -105,7 +105,8 @@ impl PartitionTable {
 
     /// The replicas that are not idle.
     pub fn active(&self) -> impl Iterator<Item = Arc<Partition>> + Send {
-        self.activity.snapshot().0.into_iter().filter_map(|id| self.get(id))
+        let (active, _) = self.activity.snapshot();
+        active.into_iter().filter_map(|id| self.get(id))
     }
 
     pub fn counts(&self) -> ReplicaCounts {

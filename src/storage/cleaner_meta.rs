@@ -1,5 +1,8 @@
 //! The log cleaner's persistent state for one partition. It is part of the partition's metadata, so
 //! it changes atomically with the batches that it describes.
+//!
+//! A *pass* is one run of the cleaner over a log. A *position* is a byte count in the time index,
+//! and a *shift* corrects positions for the bytes that a pass has removed below them.
 
 use bytes::{Buf, BufMut};
 

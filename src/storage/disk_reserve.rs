@@ -191,6 +191,7 @@ impl DiskReserve {
             if self.must_release.load(Ordering::Acquire) {
                 return Err(io::Error::new(io::ErrorKind::Interrupted, "a store needs the space"));
             }
+            // xorshift64
             for word in piece.as_chunks_mut::<8>().0 {
                 state ^= state << 13;
                 state ^= state >> 7;

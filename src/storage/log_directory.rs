@@ -60,6 +60,7 @@ impl LogDirectory {
         self.generation
     }
 
+    /// The store's *stamp*: the last controller decision that its logs depend on (`stamp.rs`).
     pub fn stamp(&self) -> &StoreStamp {
         &self.stamp
     }

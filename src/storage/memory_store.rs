@@ -360,8 +360,9 @@ impl Inner {
     }
 
     fn find(&self, partition: TopicIdPartition, last_offset: i64) -> Option<(LocalPartitionId, LogClass)> {
-        let is_its = |data: &PartitionData| PartitionMeta::decode(&data.meta).is_some_and(|m| m.partition == partition);
-        let (id, data) = self.data.iter().find(|(_, data)| is_its(data))?;
+        let is_wanted =
+            |data: &PartitionData| PartitionMeta::decode(&data.meta).is_some_and(|m| m.partition == partition);
+        let (id, data) = self.data.iter().find(|(_, data)| is_wanted(data))?;
         let (class, _) = data.batches.keys().find(|(_, last)| *last == last_offset)?;
         Some((*id, *class))
     }

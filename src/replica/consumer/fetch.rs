@@ -119,8 +119,9 @@ impl ConsumerFetches {
         loop {
             let mut memory = self.context.config.response_budget.reserve(bytes_needed, bounds.max_bytes).await;
             let capacity = memory.bytes().min(bounds.max_bytes);
-            let all = !self.context.has_lease(self.context.clock.now());
-            let requested = fetch.requested(all);
+            // A leader's lease expires without an event, so every partition must be checked.
+            let reads_all = !self.context.has_lease(self.context.clock.now());
+            let requested = fetch.requested(reads_all);
             // True if there is nothing to wait for, or the response is full.
             let mut is_over = requested.is_none();
             let requested = requested.unwrap_or_default();
@@ -149,6 +150,8 @@ impl ConsumerFetches {
             };
             let bucket_wait =
                 if size == 0 { remote_wait::max_wait(&reads, clock.began, bounds.max_wait) } else { None };
+            // An error, a divergence or a referral ends the wait. Without records, `bucket_wait`
+            // decides for the reads from the bucket.
             is_over |= reads.iter().any(|read| ends_wait(read) && (size > 0 || read.miss.is_none()));
             let is_due = match bucket_wait {
                 Some(wait) => is_over || Instant::now() >= clock.deadline(wait),
@@ -166,6 +169,7 @@ impl ConsumerFetches {
             if has_backlog {
                 self.context.config.response_budget.note_backlog(capacity, bounds.max_bytes);
             }
+            // Without a permit to wait, the fetch responds now.
             let permit = match is_due || has_backlog {
                 true => None,
                 false => self.context.config.fetch_purgatory.try_acquire(),
@@ -302,6 +306,7 @@ impl ConsumerFetches {
                 && miss.is_none()
             {
                 let read = &result.read;
+                // The partition has records, but the rest of the response is too small for them.
                 let is_cut = read.size == 0 && fetch.offset < result.upper_bound() && left < fetch.max_bytes;
                 if incremental && is_cut && !nothing_yet {
                     break; // the response is full; the other partitions come first in the next

@@ -243,6 +243,7 @@ impl ReadAhead {
     /// could return more. Returns whether it did.
     pub(super) fn forget_if_short(&self, read: &FromDisk, max_bytes: usize) -> bool {
         let is_short = self.table.lock().reads.get(&read.place).is_some_and(|ahead| {
+            // It had a smaller byte limit, or stopped at an upper bound that has risen since.
             ahead.memory.bytes() < max_bytes || (ahead.high_watermark..read.high_watermark).contains(&read.next_offset)
         });
         is_short && self.forget(read.place)

@@ -246,6 +246,7 @@ impl FetchWrites {
     }
 }
 
+/// Names the replication of one partition in a stall report.
 fn replication(leader: NodeId, id: TopicIdPartition) -> Work {
     Work::new(Kind::Replication, "replicate").on(id).with_peer(leader)
 }
@@ -325,6 +326,7 @@ impl Stream {
         self.context.pool.stalls()
     }
 
+    /// Updates the stalls of the stream and of its partitions from a fetch's result.
     fn report_refusals(&self, response: &FetchResult, stream: &mut StallGuard) {
         let response = match response {
             Ok(fetched) => &fetched.response,
@@ -403,6 +405,7 @@ impl Stream {
         let body = vec![message.encode()];
         let sent = self.context.pool.call(self.source, Lane::Replication, KIND_PROGRESS, body, RESPONSE_TIMEOUT).await;
         match sent {
+            // The response is one byte, which is 0 if the leader has accepted the message.
             Ok(response) if response.as_ref() == [0] => None,
             _ => Some(message),
         }

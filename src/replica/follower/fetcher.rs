@@ -295,6 +295,7 @@ impl Fetcher {
         self.log_starts.cancel(id);
     }
 
+    /// If a response is being applied to the partition, makes `set_position` ignore its result.
     fn overtake(&mut self, id: TopicIdPartition) {
         if self.partitions.get(&id).is_some_and(|state| state.synced_meanwhile.is_some()) {
             self.overtaken.insert(id);
@@ -416,6 +417,7 @@ impl Fetcher {
         self.rest_for(id, leader_epoch, now + self.config.backoff);
     }
 
+    /// Leaves the partition out of requests until `until`.
     fn rest_for(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch, until: Duration) {
         if let Some(state) = self.state(id, leader_epoch) {
             state.busy = false;
@@ -616,6 +618,7 @@ impl Fetcher {
         self.paused_until = Some(now + self.backoff.next_delay());
     }
 
+    /// Discards the session, so that the next requests open one and list every partition again.
     fn lose_session(&mut self) {
         self.session = SessionTurn::default();
         // A restarted leader may issue the same session id again.
@@ -632,6 +635,7 @@ impl Fetcher {
         }
     }
 
+    /// The partition's state, if it is followed in `leader_epoch`.
     fn state(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<&mut FetchState> {
         self.partitions.get_mut(&id).filter(|state| state.leader_epoch == leader_epoch)
     }

@@ -85,6 +85,7 @@ impl CatchUpWatch {
         let mut before = std::mem::take(&mut self.brokers);
         for (id, state) in image.topics.partitions().filter(|(_, state)| state.leader == self.node) {
             for broker in state.replicas.iter().filter(|id| !state.isr.contains(id) && !state.removing.contains(id)) {
+                // The balancer throttles its own moves.
                 if !image.cluster.is_active(*broker) || running_move(image, id).is_some() {
                     continue;
                 }

@@ -231,6 +231,7 @@ impl ReplicaService {
         states: &CompactionStates,
         known: Option<Arc<SessionSlot>>,
     ) -> Arc<SessionSlot> {
+        // Ids stay odd, so none is 0, which means no session.
         let id = self.next_session.fetch_add(2, Ordering::Relaxed);
         let slot = Arc::new(SessionSlot {
             broker: request.broker,
@@ -262,6 +263,7 @@ impl ReplicaService {
             return Collected::Quiet;
         }
         let max_bytes = max_bytes.min(self.max_bytes).min(self.replicas.response_bytes_max());
+        // Begin with the partition that the last response left out or cut short.
         let first = *slot.left_out.lock();
         let served = ready.partition_point(|requested| Some(requested.id) < first);
         ready.rotate_left(served);
@@ -562,6 +564,7 @@ impl SessionSlot {
     }
 }
 
+/// The response for a partition whose read has failed with `error`.
 fn refused(requested: FetchPartition, error: &ReplicaError) -> FetchedPartition {
     let log_start = match error {
         ReplicaError::OffsetOutOfRange { log_start, .. }

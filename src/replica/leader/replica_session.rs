@@ -136,6 +136,7 @@ impl ReplicaSession {
         Ok(())
     }
 
+    /// Applies a request's removed and changed partitions, and marks the changed ones as ready.
     fn absorb(&mut self, request: &ReplicaFetchRequest, states: &CompactionStates) {
         for id in &request.forgotten {
             self.known.remove(id);

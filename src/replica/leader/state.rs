@@ -279,6 +279,7 @@ impl LeaderState {
     }
 
     #[cfg(test)]
+    /// Plants the mutation in which positions survive from an earlier leader epoch.
     pub(crate) fn remember(&mut self, earlier: &Self) {
         for (id, follower) in &mut self.followers {
             follower.fetched = earlier.followers.get(id).and_then(|before| before.fetched);
@@ -382,6 +383,7 @@ impl LeaderState {
             && self.follower(id).is_some_and(|follower| !follower.is_caught_up(log_end, now(), self.lag_max))
     }
 
+    /// Whether finishing any round counts as catching up for this follower.
     fn needs(&self, follower: NodeId) -> bool {
         self.isr.in_maximal(follower) || self.needs_follower_urgently()
     }

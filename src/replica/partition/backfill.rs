@@ -63,7 +63,8 @@ impl BackfillTargets {
         self.0.lock().retain(|id, target| is_running(*id).inspect(|running| target.is_running = *running).is_some());
     }
 
-    /// Runs `candidate`, which returns the local start that `config` allows (invariants 2 and 3).
+    /// Returns the new local start that `candidate` computes for local retention, or `None` while a
+    /// backfill is running (invariant 3). Raises a complete replica's target to it (invariant 2).
     pub fn local_retention(
         &self,
         partition: &Partition,
@@ -102,13 +103,14 @@ impl Partition {
         }
     }
 
-    /// Whether only the log start limits this replica.
+    /// Whether local retention equals the topic's total retention, so that the replica should have
+    /// every record from the log start on.
     fn keeps_everything(&self, config: TieringConfig) -> bool {
         let image = self.context.image.load();
         let Some(topic) = image.topics.by_id(self.id.topic_id) else { return false };
-        let total = |name| self.context.topic_configs.number(&image, &topic.name, name).max(-1);
-        config.local_retention_ms == total("retention.ms")
-            && config.local_retention_bytes == total("retention.bytes")
+        let topic_limit = |name| self.context.topic_configs.number(&image, &topic.name, name).max(-1);
+        config.local_retention_ms == topic_limit("retention.ms")
+            && config.local_retention_bytes == topic_limit("retention.bytes")
             && image.is_retention_bound(&topic.name)
             && !self.follows_source_retention()
             && HoldConfig::of(&image, &topic.name).is_none()

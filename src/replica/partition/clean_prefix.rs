@@ -42,6 +42,7 @@ impl CleanPrefix {
         }
     }
 
+    /// Tells `pass` that it need not map the keys of this prefix.
     pub fn skip_in(&self, pass: &mut CleanerPass) {
         let limit = if mutation!(InheritBeyondSource) { i64::MAX } else { self.source_clean_offset };
         pass.skip_clean_prefix(self.copied_end.min(limit), self.version);

@@ -1,5 +1,8 @@
 //! Log compaction on one replica: the range that it may clean, and the repair of damaged batches
 //! between replicas that have cleaned differently.
+//!
+//! A log's *basis* is the position below which later records have superseded earlier ones
+//! (`horizon.rs`).
 
 use super::{Partition, Role};
 use crate::error::ReplicaError;
@@ -43,8 +46,9 @@ impl Partition {
     ) -> Result<Option<CleanerPass>, StorageError> {
         let _truncation = self.truncation.lock();
         let log = self.log();
+        let (role, _) = self.role();
         // A pass would replace the basis, and so hide that an unclean election has removed it.
-        if self.role().0 == Role::Offline || !log.holds_basis() || self.is_diverged() {
+        if role == Role::Offline || !log.holds_basis() || self.is_diverged() {
             return Ok(None);
         }
         let now_ms = self.context.clock.wall_ms();
@@ -87,9 +91,11 @@ impl Partition {
     ) -> Result<PeerBatch, ReplicaError> {
         let state = self.compaction_state();
         let found = self.committed_batch(leader_epoch, last_offset)?;
+        // The batch is only meaningful with the compaction state under which it was read.
         if self.compaction_state() != state {
             return Err(ReplicaError::OffsetNotAvailable);
         }
+        // A read skips to the next batch. Below the basis, that means compaction removed this one.
         let is_later = RecordBatchHeader::parse(&found).is_ok_and(|header| header.base_offset > last_offset);
         let is_removed = is_later && last_offset < state.basis_offset;
         Ok(PeerBatch { batch: (!is_removed).then_some(found), state })

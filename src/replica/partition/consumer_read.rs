@@ -315,9 +315,11 @@ impl Partition {
         let result = IsolatedRead { read, isolation, last_stable_offset, aborted: Vec::new(), preferred_replica: None };
         let ready = |result| self.confirm_read(leader_epoch, result).map(ReadOutcome::Ready);
         if result.read.diverging.is_some() {
+            // Only the leader reports a divergence, so a follower sends the consumer there.
             return if as_follower { Err(ReplicaError::NotLeaderOrFollower) } else { ready(result) };
         }
         let offset = fetch.offset;
+        // The offset is committed, but this follower has not copied it yet (KIP-392).
         if as_follower && offset > offsets.log_end && offset <= self.replication.lock().leader_high_watermark {
             return Err(ReplicaError::OffsetNotAvailable);
         }
@@ -342,6 +344,7 @@ impl Partition {
         let mut disk = DiskRead { partition: self, log, place, limit, result };
         match disk.try_memory() {
             Ok(true) => return ready(disk.result),
+            // A salvage has lost local records that the bucket still has (`salvaged.rs`).
             Ok(false) if self.better_remote_end() > Some(offset) => {}
             Ok(false) => return Ok(ReadOutcome::NeedsDisk(disk)),
             // The log refuses offsets below its local start, so local reads need no test for them.

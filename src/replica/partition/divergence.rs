@@ -32,9 +32,9 @@ pub(crate) fn diverges(
     if last_fetched_epoch == LeaderEpoch::NONE {
         return None;
     }
-    let here = log.end_offset_for_epoch(last_fetched_epoch)?;
-    let diverged = here.epoch < last_fetched_epoch || here.end_offset < fetch_offset;
-    diverged.then_some(DivergingEpoch { epoch: here.epoch, end_offset: here.end_offset })
+    let local = log.end_offset_for_epoch(last_fetched_epoch)?;
+    let diverged = local.epoch < last_fetched_epoch || local.end_offset < fetch_offset;
+    diverged.then_some(DivergingEpoch { epoch: local.epoch, end_offset: local.end_offset })
 }
 
 /// `None` if the follower can continue at its position; otherwise where it must truncate.

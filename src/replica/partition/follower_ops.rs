@@ -83,8 +83,8 @@ impl Partition {
         Ok(position)
     }
 
-    /// Call it before appending batches that were committed without this replica. They then keep
-    /// the age that they have on the leader.
+    /// Announces that the next batches were committed without this replica, so that they keep the
+    /// age that they have on the leader. Call it before appending them.
     pub(crate) fn expect_old_records(
         &self,
         leader_epoch: LeaderEpoch,
@@ -107,6 +107,7 @@ impl Partition {
     ) -> Result<oneshot::Receiver<Result<(), StorageError>>, ReplicaError> {
         let _truncation = self.truncation.lock();
         let role = self.follows(leader_epoch)?;
+        // A log that keeps committed records which its leader lacks is not trimmed (`hold.rs`).
         if role.log.held_from().is_some() {
             return Err(ReplicaError::RemovalDeferred);
         }
@@ -131,8 +132,9 @@ impl Partition {
             return Ok(FetchPosition { last_epoch: LeaderEpoch::NONE, ..position(&role.log) });
         }
         let expected_end = if mutation!(CutMovedEnd) { role.log.end() } else { expected_end };
-        let here = role.log.end_offset_for_epoch(diverging.epoch).map_or(expected_end.offset, |here| here.end_offset);
-        let end = here.min(diverging.end_offset);
+        let local_end =
+            role.log.end_offset_for_epoch(diverging.epoch).map_or(expected_end.offset, |local| local.end_offset);
+        let end = local_end.min(diverging.end_offset);
         let high_watermark = self.high_watermark();
         let truncate = || role.log.truncate_to(end, expected_end, self.context.clock.wall_ms());
         let end = self.remove_if_permitted(&role, expected_end, Some(end), truncate)?;
@@ -224,6 +226,7 @@ impl Partition {
         std::ptr::eq(self.replication.lock().log.as_ptr(), log).then_some(synced_end)
     }
 
+    /// Locks the role for reading. Fails unless this replica follows in `leader_epoch`.
     pub(super) fn follows(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
         let role = self.role.read();
         if matches!(role.role, Role::Follower(_)) && role.leader_epoch == leader_epoch {

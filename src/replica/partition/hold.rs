@@ -103,6 +103,7 @@ impl Partition {
     /// Requests that a tail is saved, and returns whether it is saved already.
     pub(super) fn request_save(&self, header: TailHeader, end: OffsetAndEpoch) -> bool {
         let mut pending = self.pending_tail.lock();
+        // Discard an earlier request that does not cover these records, or is of the other kind.
         pending.take_if(|tail| {
             !tail.ends_at(end)
                 || tail.header.start_offset > header.start_offset
@@ -151,6 +152,8 @@ impl Partition {
             return None;
         }
         let is_candidate = role.is_in_isr || role.elr.contains(&self.context.node);
+        // An electable replica needs no comparison, nor does a log whose last record does not
+        // precede the unclean election.
         if is_candidate || !(0..unclean_epoch.0).contains(&role.log.end().epoch.0) {
             self.compared_in(role.leader_epoch);
             return None;
@@ -158,6 +161,7 @@ impl Partition {
         Some((role.leader, role.leader_epoch))
     }
 
+    /// Records that the log needs no further comparison with the leader of `leader_epoch`.
     pub(crate) fn compared_in(&self, leader_epoch: LeaderEpoch) {
         self.compared_in.fetch_max(leader_epoch.0, Relaxed);
     }

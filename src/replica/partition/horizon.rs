@@ -77,7 +77,8 @@ impl Partition {
 
     /// The leader's clean offset, which a follower must reach for the horizon to advance; else 0.
     pub(crate) fn leader_clean_offset(&self) -> i64 {
-        if self.role().0 == Role::Leader { 0 } else { self.compaction.lock().leader_clean_offset }
+        let (role, _) = self.role();
+        if role == Role::Leader { 0 } else { self.compaction.lock().leader_clean_offset }
     }
 
     /// Decides whether a follower can continue from its position, with the state that it reported.
@@ -93,6 +94,8 @@ impl Partition {
             check_epoch(&role, requested.leader_epoch)?;
         }
         let leader = compaction.state_as_leader(&role)?;
+        // A suspect log restarts, unless its replica is electable or its position already counts in
+        // this leader epoch (`divergence.rs`, invariant 3).
         let is_counted = |leading: &LeaderState| {
             leading.isr().in_maximal(from) || leading.follower(from).is_some_and(|known| known.fetched.is_some())
         };

@@ -36,6 +36,8 @@ impl Partition {
         self.has_in_sync_peer() || state.elr.iter().any(|id| *id != self.context.node && can_lead(*id))
     }
 
+    /// Whether this damaged log may go offline, because it is not the last copy of any committed
+    /// record.
     pub(crate) fn may_mark_failed(&self) -> bool {
         // Evidence: a member of the ISR has every committed record, unless a hold shows otherwise.
         self.has_in_sync_peer() && !awaits_election(&self.context.image.load(), &self.log())

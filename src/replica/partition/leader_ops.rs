@@ -1,4 +1,8 @@
 //! A leader's operations: appends, deletions, and its followers' fetches and progress messages.
+//!
+//! A leader serves clients only while it holds its *lease*, a recent confirmation that it has not
+//! been replaced (`context.rs`). `activate` locks the replication state and ends the replica's idle
+//! period, during which periodic work skips it (`idle.rs`).
 
 use super::divergence::check_follower_position;
 use super::log_starts::LogStartReads;
@@ -142,7 +146,7 @@ impl Partition {
     }
 
     /// Like [`Self::append_as_leader`], with the checks of `storage::verification`. A refused
-    /// append changes nothing.
+    /// append leaves the log unchanged.
     pub fn append_checked(
         &self,
         records: impl Into<LeaderRecords>,
@@ -152,15 +156,20 @@ impl Partition {
         let records = records.into();
         let header = records.first_header().map_err(ReplicaError::Append)?;
         let first = ProducerBatch::from(&header);
-        if let Some(refusal) = self.refused.refusal_before(first, || self.log()) {
+        // A batch that was pipelined behind a refused one gets the same retriable error, so that
+        // the producer resends both in order (`refused.rs`).
+        if let Some(refusal) = self.refused.error_if_held_up(first, || self.log()) {
             return Err(refusal.into());
         }
         let appended =
             self.try_append(&header, records, request, check).inspect(|_| self.meter.received(header.size()));
-        appended.map_err(|error| error.map(|error| self.mask_unconfirmed_gap(first, error))).inspect_err(|error| {
+        let appended = appended.map_err(|error| error.map(|error| self.mask_unconfirmed_gap(first, error)));
+        // Remember a retriable failure for the batches that are pipelined behind this one.
+        appended.inspect_err(|error| {
             match error {
-                CheckedAppendError::Other(error) => self.refused.note(first, error),
-                CheckedAppendError::StaleVerification => self.refused.note(first, &ReplicaError::NotEnoughReplicas),
+                CheckedAppendError::Other(error) => self.refused.record(first, error),
+                // Retriable too, but it has no `ReplicaError` of its own.
+                CheckedAppendError::StaleVerification => self.refused.record(first, &ReplicaError::NotEnoughReplicas),
                 CheckedAppendError::InvalidTxnState(_) => {}
             }
         })
@@ -175,7 +184,8 @@ impl Partition {
         let now = self.context.clock.now();
         let is_confirmed =
             |since| self.with_leader(|leader_state| self.context.is_confirmed(leader_state, since, now)) == Some(true);
-        match self.refused.is_certain(batch, self.role().1, now, is_confirmed) {
+        let (_, leader_epoch) = self.role();
+        match self.refused.is_gap_confirmed(batch, leader_epoch, now, is_confirmed) {
             true => error,
             false => ReplicaError::NotLeaderOrFollower,
         }
@@ -196,6 +206,8 @@ impl Partition {
             TransactionCheck::Marker(_) => check_marker(role.write_mode)?,
             _ => check_append(role.write_mode, request.origin)?,
         }
+        // If the marker of the producer's open transaction was lost, its next commit could commit
+        // aborted records (`transactions.rs`).
         if header.is_transactional()
             && matches!(check, TransactionCheck::Data(_))
             && self.lost_marker(&role, header.producer_id, header.producer_epoch).is_some()
@@ -214,9 +226,12 @@ impl Partition {
             }
             permit = Some(self.context.config.produce_purgatory.try_acquire().ok_or(ReplicaError::Overloaded)?);
         }
-        let began = || self.with_leader(LeaderState::began).unwrap_or(now);
-        let continues_unknown = first.is_continuation() && !role.log.knows_sequence(header, check);
-        if continues_unknown && !self.unknown_producers.admit(first, began(), now) {
+        // The producer's earlier batches may still be in flight to the previous leader. A new
+        // leader refuses such a batch once, so the client resends in order
+        // (`unknown_producers.rs`).
+        let epoch_began = || self.with_leader(LeaderState::began).unwrap_or(now);
+        let lacks_earlier_batches = first.is_continuation() && !role.log.knows_sequence(header, check);
+        if lacks_earlier_batches && !self.unknown_producers.admit(first, epoch_began(), now) {
             return Err(ReplicaError::NotLeaderOrFollower.into());
         }
         let append = LeaderAppend {
@@ -225,6 +240,7 @@ impl Partition {
             origin: request.origin,
             now_ms: self.context.clock.wall_ms(),
         };
+        // An idle replica must become active before its log end moves. The lock is not needed.
         drop(self.activate());
         let info = role.log.append_checked(records, append, check).map_err(|error| error.map(ReplicaError::from))?;
         let required = if mutation!(AckDuplicateAtOnce) && info.duplicate { 0 } else { info.last_offset + 1 };
@@ -332,9 +348,12 @@ impl Partition {
         match check_follower_position(&role.log, offsets, requested) {
             Ok(None) => {}
             Ok(Some(_)) if mutation!(SkipDivergenceCheck) && requested.fetch_offset <= offsets.log_end => {}
+            // A diverged or out-of-range position does not count. `follower_read` reports it.
             _ => return Ok(()),
         }
         if let Some(leader_state) = self.activate().leading.as_mut() {
+            // A follower with a full disk requests no records, and its position does not count. It
+            // still reports its log start, because it applies deletions.
             match requested.has_space() {
                 true => {
                     leader_state.follower_fetched(from, requested.fetch_offset, requested.synced, offsets.log_end, now)

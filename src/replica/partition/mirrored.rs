@@ -44,6 +44,8 @@ impl Partition {
         let mut high_watermark = self.high_watermark();
         let open_transactions = if mutation!(SkipMirrorAbortMarkers) { 0 } else { role.log.open_transactions() };
         let LogOffsets { log_start, log_end, synced_end } = role.log.offsets();
+        // An empty log's own high watermark jumps to the offset at which it restarts. Report only
+        // what the ISR has reached.
         if log_start == log_end && is_mirrored(role.write_mode) {
             let mut replicated = HighWatermark::default();
             self.with_leader(|leading| leading.advance(&mut replicated, synced_end, log_end, now));
@@ -97,6 +99,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         expected_log_end: i64,
     ) -> Result<i64, ReplicaError> {
+        // A batch spans at most `i32::MAX` offsets.
         let start = expected_log_end.max(end.saturating_sub(i32::MAX.into()));
         self.append_mirrored(gap_batch(start..end, leader_epoch)?.into_bytes(), leader_epoch, expected_log_end)
     }
@@ -150,10 +153,12 @@ impl Partition {
         Ok(read.batches.pop())
     }
 
+    /// Locks the role for reading. Fails unless this replica leads and is copying from the source.
     fn fetches_source(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
         self.leads_with(leader_epoch, |mode| matches!(mode, WriteMode::Mirrored { is_fetching: true, .. }))
     }
 
+    /// Locks the role for reading. Fails unless this replica leads with an allowed write mode.
     pub(super) fn leads_with(
         &self,
         leader_epoch: LeaderEpoch,

@@ -217,6 +217,7 @@ pub(super) struct Replication {
 
 #[cfg(test)]
 impl Replication {
+    /// Plants the mutation in which a leader reuses its state from an earlier leader epoch.
     fn remembering(&self, mut leader_state: LeaderState) -> LeaderState {
         if let Some(earlier) = self.earlier.as_ref().filter(|_| mutation!(RememberAnotherTerm)) {
             leader_state.remember(earlier);
@@ -422,6 +423,7 @@ impl Partition {
         if history.is_none() {
             role.log.close_mirrored_epochs();
         }
+        // A mirror's truncation is pending, and must precede any role (`resync.rs`).
         if history.is_some_and(|history| !role.log.adopt_mirror_history(history)) {
             role.role = Role::Offline;
             let waiting = self.stop_leading(None);
@@ -432,6 +434,7 @@ impl Partition {
         }
         if state.leader == self.context.node {
             let continues = same_epoch && role.role == Role::Leader;
+            // An elected replica that lacks uploaded records first rebuilds its log (`rebuild.rs`).
             if !continues && role.resigned < Some(state.leader_epoch) && self.rebuild_step(&role).is_some() {
                 role.role = Role::Offline;
                 role.is_rebuilding = true;
@@ -563,7 +566,7 @@ impl Partition {
     /// could accept a producer's next batch, begins only after that.
     fn fail(&self, waiting: Vec<ProduceWaiter>, error: &ReplicaError) {
         for waiter in &waiting {
-            self.refused.note(waiter.batch, error);
+            self.refused.record(waiter.batch, error);
         }
         for waiter in waiting {
             waiter.complete(Err(error.clone()));
@@ -655,6 +658,8 @@ impl Partition {
         }
     }
 
+    /// Goes offline. A leader also gives up its epoch for good, because it may lose unsynced
+    /// records.
     fn resign(&self, role: &mut RoleState) {
         if role.role == Role::Leader {
             role.resigned = role.resigned.max(Some(role.leader_epoch));
@@ -694,8 +699,8 @@ impl Partition {
             else {
                 return;
             };
-            let own = if mutation!(AckBeforeFsync) { offsets.log_end } else { offsets.synced_end };
-            let moved = leader_state.advance(high_watermark, own, offsets.log_end, now);
+            let durable_end = if mutation!(AckBeforeFsync) { offsets.log_end } else { offsets.synced_end };
+            let moved = leader_state.advance(high_watermark, durable_end, offsets.log_end, now);
             if let Some(watched) = watched {
                 watched.send_replace(high_watermark.offset());
             }
@@ -718,6 +723,7 @@ impl Partition {
         }
     }
 
+    /// Calls [`advance`](Self::advance) with the current offsets and time, if this replica leads.
     pub(super) fn advance_now(&self) {
         if let Some(leader_epoch) = self.with_leader(LeaderState::leader_epoch) {
             self.advance(leader_epoch, self.log().offsets(), self.context.clock.now());
@@ -768,9 +774,11 @@ pub(super) fn check_epoch(role: &RoleState, requested: LeaderEpoch) -> Result<()
     }
 }
 
+/// The position that a follower with this log reports in its next fetch.
 pub(super) fn position(log: &PartitionLog) -> FetchPosition {
     let (LogOffsets { log_start, log_end, synced_end }, end) = log.position();
-    // The leader would confirm a DeleteRecords request that a crash could undo.
+    // Report only a log start that is on disk. Otherwise the leader would confirm a DeleteRecords
+    // request that a crash could undo.
     let log_start = log_start.min(log.written_log_start());
     FetchPosition { fetch_offset: log_end, synced: synced_end.min(log_end), last_epoch: end.epoch, log_start }
 }

@@ -81,7 +81,7 @@ impl Partition {
         let log_error = |error: &StorageError| tracing::debug!(partition = %self.id, %error, "cannot find a copy");
         let copy = found.inspect_err(log_error).ok()??;
         // As in an append, this retry lets the producer's later batches through.
-        if let Some(refusal) = self.refused.refusal_before(batch.header().into(), || self.log()) {
+        if let Some(refusal) = self.refused.error_if_held_up(batch.header().into(), || self.log()) {
             return Some(Err(refusal));
         }
         let has_append_time = copy.timestamp_type() == TimestampType::LogAppendTime;
@@ -108,6 +108,7 @@ fn find_copy(
         return Ok(None);
     }
     let bytes_max = log.bytes_from(end - 1)? + SEARCHED_BYTES_MAX;
+    // Binary search for the first offset within `SEARCHED_BYTES_MAX` of `end`.
     if log.bytes_from(start)? > bytes_max {
         let mut within = end - 1;
         while start < within {

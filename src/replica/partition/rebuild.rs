@@ -1,6 +1,9 @@
 //! An elected replica that lacks records of the bucket *rebuilds* its log before it leads. That
 //! follows an unclean election, a salvage, and the restore of a cluster or a topic.
 //!
+//! The *remote end* is the end of the uploaded records, and the *checkpoint* is the log's state
+//! there. A *salvage* keeps what is readable of a damaged store.
+//!
 //! | the log | the next step |
 //! |---|---|
 //! | lacks the remote end, and starts below it | save the records that differ; restart at that end, or download a compacted log |
@@ -100,7 +103,8 @@ impl Partition {
     pub(crate) fn append_downloaded(&self, leader_epoch: LeaderEpoch, batches: &[Bytes]) -> Result<(), ReplicaError> {
         let role = self.rebuilds(leader_epoch)?;
         let now_ms = self.context.clock.wall_ms();
-        role.log.expect_old_records(role.log.end(), self.remote_pointer().map_or(0, |it| it.end), None, now_ms);
+        let remote_end = self.remote_pointer().map_or(0, |pointer| pointer.end);
+        role.log.expect_old_records(role.log.end(), remote_end, None, now_ms);
         let end = role.log.append_as_follower(batches.concat().into(), role.log.end(), now_ms)?;
         self.activate().high_watermark.advance(end.offset);
         Ok(())
@@ -118,6 +122,7 @@ impl Partition {
         Ok(())
     }
 
+    /// Locks the role for reading. Fails unless this replica is rebuilding in `leader_epoch`.
     pub(super) fn rebuilds(&self, leader_epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, RoleState>, ReplicaError> {
         let role = self.role.read();
         let is_current = role.is_rebuilding && role.leader_epoch == leader_epoch;

@@ -21,10 +21,10 @@
 //! acknowledged, would treat it as data loss: a fatal error.
 //!
 //! So a leader reports a gap only if its leadership was confirmed **after the batch first arrived**
-//! ([`RefusedProducers::is_certain`]). Until then it returns NOT_LEADER_OR_FOLLOWER, and the client
-//! refreshes its metadata and retries the same batch. If the batch first arrived at time `s`, a
-//! later confirmation proves that no successor had accepted anything by `s`. All earlier batches
-//! were sent before `s`, so the gap is real.
+//! ([`RefusedProducers::is_gap_confirmed`]). Until then it returns NOT_LEADER_OR_FOLLOWER, and the
+//! client refreshes its metadata and retries the same batch. If the batch first arrived at time
+//! `s`, a later confirmation proves that no successor had accepted anything by `s`. All earlier
+//! batches were sent before `s`, so the gap is real.
 //!
 //! # Invariant
 //!
@@ -116,20 +116,22 @@ struct RefusedBatches {
     /// The first sequence of the latest one. A log that has this batch has all of them.
     last: i32,
     error: ReplicaError,
+    /// How many later batches have been given `error`.
     behind: usize,
 }
 
 impl RefusedProducers {
     /// The error for `batch`, if it follows a rejected batch that has not been retried.
-    pub fn refusal_before(&self, batch: ProducerBatch, log: impl Fn() -> Arc<PartitionLog>) -> Option<ReplicaError> {
+    pub fn error_if_held_up(&self, batch: ProducerBatch, log: impl Fn() -> Arc<PartitionLog>) -> Option<ReplicaError> {
         if !self.any.load(Ordering::Acquire) || mutation!(ForgetRefused) {
             return None;
         }
         let mut by_id = self.by_id.lock();
         let refused = by_id.get_mut(&batch.producer_id)?;
-        let is_behind = |sequence| is_after(sequence, batch.first_sequence);
+        // A rejected batch holds up `batch` if it precedes it, and the log still lacks it.
+        let precedes_batch = |sequence| is_after(sequence, batch.first_sequence);
         let is_missing = |sequence| !log().producer_has_reached(batch.producer_id, batch.epoch, sequence);
-        let holds_up = |sequence| is_behind(sequence) && is_missing(sequence);
+        let holds_up = |sequence| precedes_batch(sequence) && is_missing(sequence);
         let is_held_up = batch.epoch == refused.epoch && (holds_up(refused.first) || holds_up(refused.last));
         if is_held_up && refused.behind < BATCHES_IN_FLIGHT {
             refused.behind += 1;
@@ -147,7 +149,7 @@ impl RefusedProducers {
     /// Whether the sequence gap before `batch` is real, because the leadership was confirmed after
     /// the batch first arrived in `leader_epoch`. `is_confirmed(t)` returns whether there was a
     /// confirmation since `t`.
-    pub fn is_certain(
+    pub fn is_gap_confirmed(
         &self,
         batch: ProducerBatch,
         leader_epoch: LeaderEpoch,
@@ -174,7 +176,7 @@ impl RefusedProducers {
     }
 
     /// Records that a batch was rejected, or was appended but has an unknown outcome.
-    pub fn note(&self, batch: ProducerBatch, error: &ReplicaError) {
+    pub fn record(&self, batch: ProducerBatch, error: &ReplicaError) {
         if !batch.is_idempotent() || !is_transient(error) {
             return;
         }
@@ -213,7 +215,7 @@ impl EarlyRefusals {
     /// Records a rejected batch. The caller must then check whether the replica was created
     /// meanwhile, and if so call [`hand_over`](Self::hand_over). Either that call or the creator's
     /// sees the entry.
-    pub fn note(&self, topic: NamedTopic, partition: i32, batch: ProducerBatch, error: ReplicaError) {
+    pub fn record(&self, topic: NamedTopic, partition: i32, batch: ProducerBatch, error: ReplicaError) {
         // An illegal name never gets a replica, and nothing else bounds its length.
         let may_get_replica = !matches!(&topic, NamedTopic::Name(name) if !is_legal_topic_name(name));
         if !batch.is_idempotent() || !may_get_replica {
@@ -245,7 +247,7 @@ impl EarlyRefusals {
             };
             let is_handed_over = is_of_topic && *number == partition;
             if is_handed_over {
-                to.note(*batch, error);
+                to.record(*batch, error);
             }
             !is_handed_over
         });
@@ -306,14 +308,14 @@ mod tests {
     #[test]
     fn what_was_in_flight_behind_a_refused_batch_is_refused_alike() {
         let (refused, log) = (RefusedProducers::default(), log());
-        assert_eq!(refused.refusal_before(batch(1, 0, 7), || log.clone()), None);
-        refused.note(batch(1, 0, 7), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 8), || log.clone()), Some(WHY));
-        assert_eq!(refused.refusal_before(batch(1, 0, 12), || log.clone()), Some(WHY));
-        assert_eq!(refused.refusal_before(batch(2, 0, 9), || log.clone()), None, "another producer");
-        assert_eq!(refused.refusal_before(batch(1, 0, 7), || log.clone()), None, "the refused batch again");
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 7), || log.clone()), None);
+        refused.record(batch(1, 0, 7), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 8), || log.clone()), Some(WHY));
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 12), || log.clone()), Some(WHY));
+        assert_eq!(refused.error_if_held_up(batch(2, 0, 9), || log.clone()), None, "another producer");
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 7), || log.clone()), None, "the refused batch again");
         assert_eq!(
-            refused.refusal_before(batch(1, 0, 8), || log.clone()),
+            refused.error_if_held_up(batch(1, 0, 8), || log.clone()),
             None,
             "it was taken up: the next may follow"
         );
@@ -322,24 +324,24 @@ mod tests {
     #[test]
     fn abandoned_refusals_do_not_displace_a_new_one_with_a_lower_producer_id() {
         let (refused, log) = (RefusedProducers::default(), log());
-        (2..).take(PRODUCERS_MAX).for_each(|id| refused.note(batch(id, 0, 0), &WHY));
-        refused.note(batch(1, 0, 0), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), Some(WHY));
+        (2..).take(PRODUCERS_MAX).for_each(|id| refused.record(batch(id, 0, 0), &WHY));
+        refused.record(batch(1, 0, 0), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), Some(WHY));
     }
 
     #[test]
     fn a_new_epoch_and_an_earlier_batch_end_it() {
         let (refused, log) = (RefusedProducers::default(), log());
-        refused.note(batch(1, 0, 7), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 1, 8), || log.clone()), None);
-        assert_eq!(refused.refusal_before(batch(1, 0, 8), || log.clone()), None);
-        refused.note(batch(1, 0, i32::MAX), &WHY);
+        refused.record(batch(1, 0, 7), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 1, 8), || log.clone()), None);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 8), || log.clone()), None);
+        refused.record(batch(1, 0, i32::MAX), &WHY);
         assert_eq!(
-            refused.refusal_before(batch(1, 0, 0), || log.clone()),
+            refused.error_if_held_up(batch(1, 0, 0), || log.clone()),
             Some(WHY),
             "sequences begin anew after the largest"
         );
-        assert_eq!(refused.refusal_before(batch(1, 0, i32::MAX - 1), || log.clone()), None);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, i32::MAX - 1), || log.clone()), None);
     }
 
     /// The leadership ends while two batches wait. The first is on disk, and the second is lost.
@@ -347,10 +349,10 @@ mod tests {
     fn a_batch_lost_with_the_tail_blocks_its_successors() {
         let (refused, log) = (RefusedProducers::default(), log());
         append(&log, 0);
-        refused.note(batch(1, 0, 0), &WHY);
-        refused.note(batch(1, 0, 1), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 2), || log.clone()), Some(WHY));
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None, "tried again");
+        refused.record(batch(1, 0, 0), &WHY);
+        refused.record(batch(1, 0, 1), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 2), || log.clone()), Some(WHY));
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), None, "tried again");
     }
 
     /// The second batch is rejected while the first waits. The first then fails, but stays in the
@@ -359,10 +361,10 @@ mod tests {
     fn a_refused_batch_is_remembered_when_an_earlier_one_fails_later() {
         let (refused, log) = (RefusedProducers::default(), log());
         append(&log, 0);
-        refused.note(batch(1, 0, 1), &WHY);
-        refused.note(batch(1, 0, 0), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 2), || log.clone()), Some(WHY));
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None, "tried again");
+        refused.record(batch(1, 0, 1), &WHY);
+        refused.record(batch(1, 0, 0), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 2), || log.clone()), Some(WHY));
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), None, "tried again");
     }
 
     /// The first of three batches is rejected, and the second with it. The first is then
@@ -370,41 +372,41 @@ mod tests {
     #[test]
     fn a_batch_that_shares_a_refusal_is_remembered_too() {
         let (refused, log) = (RefusedProducers::default(), log());
-        refused.note(batch(1, 0, 0), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), Some(WHY));
+        refused.record(batch(1, 0, 0), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), Some(WHY));
         append(&log, 0);
-        assert_eq!(refused.refusal_before(batch(1, 0, 2), || log.clone()), Some(WHY));
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None, "tried again");
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 2), || log.clone()), Some(WHY));
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), None, "tried again");
     }
 
     /// Another leader accepts the rejected batch, and this replica leads again.
     #[test]
     fn a_refused_batch_that_arrives_by_replication_unblocks_its_successors() {
         let (refused, log) = (RefusedProducers::default(), log());
-        refused.note(batch(1, 0, 0), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), Some(WHY));
+        refused.record(batch(1, 0, 0), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), Some(WHY));
         append(&log, 0);
-        assert_eq!(refused.refusal_before(batch(1, 0, 1), || log.clone()), None);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 1), || log.clone()), None);
     }
 
     #[test]
     fn a_producer_that_gave_a_batch_up_is_not_held_for_ever() {
         let (refused, log) = (RefusedProducers::default(), log());
-        refused.note(batch(1, 0, 7), &WHY);
+        refused.record(batch(1, 0, 7), &WHY);
         for sequence in 8..8 + BATCHES_IN_FLIGHT as i32 {
-            assert_eq!(refused.refusal_before(batch(1, 0, sequence), || log.clone()), Some(WHY));
+            assert_eq!(refused.error_if_held_up(batch(1, 0, sequence), || log.clone()), Some(WHY));
         }
-        assert_eq!(refused.refusal_before(batch(1, 0, 8), || log.clone()), None, "it may hear of its gap");
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 8), || log.clone()), None, "it may hear of its gap");
     }
 
     #[test]
     fn what_a_batch_is_refused_for_itself_is_not_shared_and_strangers_are_bounded() {
         let (refused, log) = (RefusedProducers::default(), log());
-        refused.note(batch(1, 0, 7), &ReplicaError::InvalidRequiredAcks(9));
-        refused.note(batch(-1, -1, -1), &WHY);
-        assert_eq!(refused.refusal_before(batch(1, 0, 8), || log.clone()), None);
+        refused.record(batch(1, 0, 7), &ReplicaError::InvalidRequiredAcks(9));
+        refused.record(batch(-1, -1, -1), &WHY);
+        assert_eq!(refused.error_if_held_up(batch(1, 0, 8), || log.clone()), None);
         assert!(refused.by_id.lock().is_empty());
-        (0..2000).for_each(|id| refused.note(batch(id, 0, 0), &WHY));
+        (0..2000).for_each(|id| refused.record(batch(id, 0, 0), &WHY));
         assert_eq!(refused.by_id.lock().len(), PRODUCERS_MAX);
     }
 }

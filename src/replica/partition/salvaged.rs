@@ -41,7 +41,8 @@ fn tail_error(cause: impl Display) -> ReplicaError {
 }
 
 impl Partition {
-    /// The end of the offsets at which the bucket is better than this salvaged log.
+    /// The offset below which reads must go to the bucket, because this salvaged log has lost
+    /// records there.
     pub fn better_remote_end(&self) -> Option<i64> {
         let log = self.log();
         self.better_remote_end_from(&log, log.local_start())

@@ -105,6 +105,7 @@ impl Partition {
         }
         let local_start = role.log.local_start();
         let offsets = role.log.offsets();
+        // No tier serves the offsets below the local start any more (invariant 4).
         let has_hole = offsets.log_start < local_start
             && !self.may_offload()
             && role.log.held_from().is_none()
@@ -133,6 +134,7 @@ impl Partition {
         }
     }
 
+    /// Whether the bucket has records above `from` that a follower need not copy.
     fn can_skip(&self, from: i64, pointer: &RemotePointer) -> bool {
         from.max(pointer.log_start) < pointer.end && self.may_offload()
     }
@@ -200,7 +202,7 @@ impl Partition {
         let is_uploaded = has_remote_end(&log, &pointer) || mutation!(OffloadDivergedLog);
         let end = if mutation!(OffloadBeforeUpload) { i64::MAX } else { pointer.end };
         let limit = end.min(self.high_watermark()).min(log.offsets().synced_end);
-        (is_uploaded && limit > log.local_start() && self.role().0 != Role::Offline && !self.is_diverged())
+        (is_uploaded && limit > log.local_start() && !matches!(self.role(), (Role::Offline, _)) && !self.is_diverged())
             .then_some(limit)
     }
 

@@ -35,8 +35,8 @@ pub(super) enum LostMarker {
 }
 
 impl Partition {
-    /// Whether the producer's open transaction may have lost its marker. `epoch` is the producer
-    /// epoch of the transaction that writes now.
+    /// Whether the producer's open transaction may have lost its marker, by the table in the module
+    /// docs. `epoch` is the producer epoch of the transaction that writes now.
     pub(super) fn lost_marker(&self, role: &RoleState, producer_id: i64, epoch: i16) -> Option<LostMarker> {
         let (open_epoch, written_in) = role.log.open_transaction_epochs(producer_id)?;
         if written_in >= role.leader_epoch || epoch < open_epoch {
@@ -124,8 +124,8 @@ impl Partition {
     /// retriable, the batches that its producer has pipelined behind it get the same error.
     pub fn record_refusal(&self, batch: &RecordBatchHeader, error: &ReplicaError) {
         // As in an append, a retry of the refused batch starts a new count of those behind it.
-        if self.refused.refusal_before(batch.into(), || self.log()).is_none() {
-            self.refused.note(batch.into(), error);
+        if self.refused.error_if_held_up(batch.into(), || self.log()).is_none() {
+            self.refused.record(batch.into(), error);
         }
     }
 

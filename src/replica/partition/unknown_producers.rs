@@ -56,6 +56,7 @@ impl UnknownProducers {
         if refused.len() < BATCHES_MAX || refused.pop_front_if(|(_, since)| *since + EVICTABLE_AFTER < now).is_some() {
             refused.push_back((batch, now));
         }
+        // False, except in a mutation test: the first attempt is refused.
         mutation!(BeginAtAnySequence)
     }
 }

@@ -170,6 +170,7 @@ impl Backfill {
     fn admit(&self, directory: DirectoryId, mut disk: DiskUse) -> Vec<Arc<Partition>> {
         let spare = self.spare_bytes(directory).unwrap_or(0);
         let total = disk.incomplete.iter().map(|replica| replica.missing_bytes).fold(0, u64::saturating_add);
+        // If not all fit, stored and new bytes together get half of the space (invariant 2).
         let mut allowed = if total <= spare { spare } else { spare.saturating_sub(disk.stored_bytes) / 2 };
         disk.incomplete.sort_by_key(|replica| replica.missing_bytes);
         let mut admitted = Vec::new();

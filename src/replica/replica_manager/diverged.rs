@@ -340,6 +340,8 @@ fn expire(files: &SavedTails, logs: &Logs, now_ms: Option<i64>) -> io::Result<Ve
     let mut kept = Vec::new();
     for (name, header) in files.list()? {
         let Ok(header) = header else { continue };
+        // A rebuild after a salvage may still have to append these records again
+        // (`partition/salvaged.rs`).
         let may_return = header.is_set_aside && logs.get(&header.id).is_none_or(|log| log.salvage_loss().is_some());
         if now_ms.is_some_and(|now_ms| now_ms >= header.expires_ms()) && !may_return {
             files.remove(&name)?;

@@ -2,6 +2,9 @@
 //! that its topic names, and reports that as findings. Records are *expired* if retention alone
 //! would delete them.
 //!
+//! A *hold* delays their deletion, up to a *cap* in bytes. A *finding* is an entry of the health
+//! report.
+//!
 //! # Invariants
 //!
 //! 1. A hold only keeps records: the log start never passes the expired ones.
@@ -25,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long an override remains a finding.
 const OVERRIDE_REPORTED: Duration = Duration::from_hours(1);
 /// The most topics with a finding of each code.
 const TOPICS_MAX: usize = 20;

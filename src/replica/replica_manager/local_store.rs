@@ -17,7 +17,9 @@ pub struct LocalStore {
     /// Set from a failure until the replicas have the logs of the reopened store.
     pub(super) failure: watch::Sender<Option<StorageError>>,
     pub(super) available_bytes: AtomicU64,
+    /// See [`Self::set_spare_bytes`].
     pub(super) spare_bytes: Mutex<Option<u64>>,
+    /// See [`Self::set_tight`].
     pub(super) is_tight: AtomicBool,
     /// Bytes that the broker has deleted, in any directory, since this one last reclaimed space.
     pub(super) deleted_bytes: AtomicU64,

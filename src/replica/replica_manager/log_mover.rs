@@ -195,6 +195,7 @@ impl LogMover {
             (copy, result) = step(copy, max_bytes, Instant::now() + WRITE_MAX).await?;
             throttle.pause_after((copy.bytes() - before) as usize, began.elapsed());
             let lag = source.offsets().log_end - copy.next_offset();
+            // The copy is losing ground if its lag exceeds the lowest so far.
             is_outpaced = lag > least_lag;
             if is_outpaced {
                 stall.failed("the log grows faster than it is copied");
@@ -260,6 +261,7 @@ async fn step(
     Ok(stepped.await.ok_or(StorageError::Closed)?)
 }
 
+/// Waits for the copy's queued writes.
 async fn settle(copy: &LogCopy, deadline: Instant) -> Result<(), MoveError> {
     Ok(timeout_at(deadline, copy.settled()).await.map_err(|_| MoveError::WriteTimedOut)??)
 }

@@ -44,8 +44,8 @@ impl Logs {
         self.stores.iter().find(|store| store.id == id)
     }
 
-    /// The directories in use. Of several, it skips the failed ones, because the broker runs on
-    /// without them.
+    /// The directories in use. A broker with several runs on without the failed ones, so they are
+    /// skipped.
     pub fn in_use(&self) -> impl Iterator<Item = &Arc<LocalStore>> {
         self.stores.iter().filter(|store| !self.has_several() || store.is_online())
     }
@@ -54,7 +54,8 @@ impl Logs {
         self.in_use().map(|store| store.logs()).collect()
     }
 
-    /// A partition's log. Of several, the one that its replica uses, or else the newest.
+    /// A partition's log. If several directories have one, returns the one that its replica uses,
+    /// or else the newest.
     pub fn get(&self, id: &TopicIdPartition) -> Option<Arc<PartitionLog>> {
         let used = self.table.get(*id).filter(|_| self.has_several()).map(|partition| partition.log().directory_id());
         let rank = |log: &PartitionLog| (Some(log.directory_id()) == used, log.end().epoch, log.end().offset);

@@ -189,6 +189,8 @@ impl Offload {
         advanced.contains(&true)
     }
 
+    /// Holds the proposal if it met an obstacle, and proposes an unconfirmed rest again. Returns
+    /// whether the local start has advanced.
     fn finish(&self, checked: CheckedProposal, advanced: Result<bool, ReplicaError>) -> bool {
         let CheckedProposal { proposal, confirmed_end, obstacle } = checked;
         let id = proposal.partition;

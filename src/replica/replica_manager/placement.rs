@@ -159,6 +159,8 @@ impl Placement {
         if !is_same_broker || assignment.kind != AssignmentKind::Moved || named == DirectoryId::LOST {
             return false;
         }
+        // Request the move again if it was overtaken. A leader resigned its epoch when it was
+        // suspended, so it also needs a request that succeeds to get a new one.
         let has_resigned = registration.leader == self.context.node && registration.leader_epoch == leader_epoch;
         let candidates =
             [(named != assignment.directory).then_some(assignment.directory), has_resigned.then_some(named)];
@@ -175,6 +177,8 @@ impl Placement {
             || (image.cluster.history().is_recovering() && replica.log.is_none())
     }
 
+    /// Requests another directory for a replica whose own has been offline for `lag_max`, if a
+    /// leader can refill it.
     fn rebuild(&mut self, replica: &AssignedReplica<'_>, offline: DirectoryId) -> Result<(), StorageError> {
         let AssignedReplica { image, id, registration, .. } = *replica;
         let now = self.context.clock.now();
@@ -210,6 +214,7 @@ impl Placement {
             .cloned()
     }
 
+    /// Whether a commit of the directory's store has been running for `SUSPENDED_MAX`.
     fn is_hung(&self, directory: DirectoryId) -> bool {
         let age = self.logs.store(directory).and_then(|store| store.logs().store().oldest_unfinished_commit_age());
         age.is_some_and(|age| age >= SUSPENDED_MAX)

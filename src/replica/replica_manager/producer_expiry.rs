@@ -85,6 +85,7 @@ pub(crate) fn shrink(directories: &[impl Borrow<LogDirectory>], limit: usize, no
             if logs.is_empty() {
                 break;
             }
+            // Each round expires the producers within a sixteenth of the longest idle time.
             let idle_ms = (longest_ms - longest_ms / 16).max(IDLE_MS_MIN);
             for log in logs.iter().take_while(|_| is_needed()) {
                 let expired = log.expire_ended_producers(now_ms, idle_ms);

@@ -225,7 +225,7 @@ impl Reconciler {
 
     pub fn refused_without_replica(&self, topic: NamedTopic, partition: i32, batch: &[u8], error: ReplicaError) {
         let Ok(header) = RecordBatchHeader::parse(batch) else { return };
-        self.early_refusals.note(topic.clone(), partition, ProducerBatch::from(&header), error);
+        self.early_refusals.record(topic.clone(), partition, ProducerBatch::from(&header), error);
         let image = self.table.image.load();
         if let Ok(topic) = topic.find(&image) {
             self.take_over_refusals(&image, TopicIdPartition { topic_id: topic.id, partition });
@@ -481,7 +481,7 @@ fn refresh_leaders<'a>(
 ) {
     for partition in partitions {
         let id = partition.id();
-        if applied.leaders.contains_key(&id) || partition.role().0 != Role::Leader {
+        if applied.leaders.contains_key(&id) || !matches!(partition.role(), (Role::Leader, _)) {
             continue;
         }
         if let Some(registration) = image.partition(id) {
@@ -491,6 +491,7 @@ fn refresh_leaders<'a>(
     }
 }
 
+/// Queues a record, in the directory's store, of the image's last controller decision.
 fn stamp(directory: &LogDirectory, image: &MetadataImage) {
     if let Some(Err(error)) = image.cluster.history().stamp().map(|stamp| directory.stamp().advance(stamp)) {
         // The store refuses all later writes too, and gets the stamp when it is reopened.

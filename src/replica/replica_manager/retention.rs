@@ -1,5 +1,8 @@
 //! Deletes expired records and producer state, and reclaims disk space.
 //!
+//! *Reclaim* returns the space of deleted records to the file system. A *stall* is work that keeps
+//! failing, and is reported to the operator.
+//!
 //! Only leaders apply `retention.ms` and `retention.bytes`. Followers adopt their leader's log
 //! start offset. Both settings are suspended during a quorum recovery, whose configs may be old.
 //! They apply to a mirrored topic only if its mirror has `local_retention`. They can
@@ -112,7 +115,7 @@ impl Retention {
             let mut start = log_start_candidate(partition, now_ms, age_limit(ms), bytes, finished);
             if let Some(config) = group_holds.get(&id.topic_id) {
                 let tiering = self.topic_configs.tiering(&image, id.topic_id);
-                let may_offload = self.context.relies_on_bucket() && tiering.is_some_and(|it| !it.compacted);
+                let may_offload = self.context.relies_on_bucket() && tiering.is_some_and(|tiering| !tiering.compacted);
                 let hold = self.holds.group_hold(&reports, config, id);
                 start = start.and_then(|start| hold.limit(partition, start, now_ms, may_offload));
             }

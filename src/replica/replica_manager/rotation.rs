@@ -49,7 +49,8 @@ impl Rotation {
         let mut rest = all.range((start, Bound::Unbounded)).map(|(id, _)| *id);
         let mut ids: Vec<TopicIdPartition> = rest.by_ref().take(count).collect();
         self.after = rest.next().and(ids.last().copied());
-        ids.extend(table.activity.snapshot().0.into_iter().chain(failed));
+        let (active, _) = table.activity.snapshot();
+        ids.extend(active.into_iter().chain(failed));
         ids.sort();
         ids.dedup();
         ids.iter().filter_map(|id| all.get(id).cloned()).collect()

@@ -178,7 +178,7 @@ impl Scrub {
         self.update_gauges();
         let from = self.status.lock().at;
         let from = from.map(|at| (TopicIdPartition { topic_id: at.topic_id, partition: at.partition }, at.offset));
-        let mut unwritten = 0;
+        let mut unsaved_bytes = 0;
         let throttle = Throttle::default();
         let began = Instant::now();
         if self.config.bytes_per_second > 0 {
@@ -213,9 +213,9 @@ impl Scrub {
                 max_bytes = STEP_BYTES.min(2 * max_bytes);
                 next = step.next;
                 self.count(id, &step);
-                unwritten += step.bytes;
-                if unwritten >= SAVE_INTERVAL_BYTES {
-                    unwritten = 0;
+                unsaved_bytes += step.bytes;
+                if unsaved_bytes >= SAVE_INTERVAL_BYTES {
+                    unsaved_bytes = 0;
                     self.save_progress().await;
                 }
                 if throttle.is_on() {
@@ -293,6 +293,7 @@ fn read_progress(path: &Path) -> Option<ScrubStatus> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
+/// The status at the start of a pass, which keeps the results of the last one.
 fn begun(before: &ScrubStatus) -> ScrubStatus {
     ScrubStatus { running: true, finished_ms: before.finished_ms, last: before.last.clone(), ..ScrubStatus::default() }
 }

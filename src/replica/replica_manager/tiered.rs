@@ -101,6 +101,7 @@ impl TieredLogs {
         self.context.tiered.serve(|id| self.take_steps(id)).await;
     }
 
+    /// Takes steps until the partition needs none. Backs off while the same step repeats.
     async fn take_steps(&self, id: TopicIdPartition) {
         let mut stall = self.context.stalls.guard(Work::new(Kind::Replication, "load the remote log of").on(id));
         let mut backoff = BACKOFF;
@@ -344,6 +345,7 @@ impl TieredLogs {
     }
 }
 
+/// Waits until all queued writes of the partition's log have completed.
 async fn written(partition: &Partition) -> Result<(), ReplicaError> {
     Ok(partition.log().when_written().await.unwrap_or(Err(StorageError::Closed))?)
 }

@@ -109,6 +109,7 @@ impl Latency {
             *normal += error / 8.0;
             self.deviation += (error.abs() - self.deviation) / 8.0;
         }
+        // High in the previous window, and in this one.
         std::mem::replace(&mut self.is_high, mean > limit) && self.is_high
     }
 }
@@ -184,6 +185,7 @@ impl Pacer {
 
     fn end_window(&mut self) {
         let now = self.now;
+        // A commit that has run for a whole window counts now, or a stalled disk would seem idle.
         if let Some(age) = self.committing_since.front().map(|since| now - *since).filter(|age| *age >= WINDOW) {
             self.commits.record(age.as_secs_f64(), now);
         }

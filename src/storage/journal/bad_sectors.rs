@@ -117,7 +117,7 @@ pub fn read(path: &Path, range: Range<u64>) -> io::Result<Readable> {
                     }
                 }
                 probe(directory_of(path), Some(path))?;
-                note(path, sector.start / SECTOR * SECTOR);
+                record_unreadable(path, sector.start / SECTOR * SECTOR);
                 check_count(directory_of(path))?;
             }
             found.bytes.resize((sector.end - range.start) as usize, 0);
@@ -221,7 +221,7 @@ fn probe(directory: &Path, except: Option<&Path>) -> io::Result<()> {
 }
 
 /// Records an unreadable sector, and logs the first one of each region.
-fn note(path: &Path, position: u64) {
+fn record_unreadable(path: &Path, position: u64) {
     let now = Instant::now();
     let mut all = UNREADABLE.lock();
     all.retain(|_, sectors| sectors.values().any(|failures| now - failures.last < FORGET_AFTER));

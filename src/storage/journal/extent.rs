@@ -28,6 +28,7 @@ use smallvec::SmallVec;
 const TAG: [u8; 4] = *b"\xffEX\x01";
 /// The most batches in one extent. Every read of an extent decodes its whole table.
 const BATCHES_MAX: usize = 1024;
+/// The most bytes of its segment that an extent spans.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// A batch in a segment.

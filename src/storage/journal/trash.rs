@@ -106,6 +106,7 @@ impl Files {
         self.spare.iter().chain(&self.doomed).map(|file| file.bytes).sum()
     }
 
+    /// How long a reserved spare stays: the time in which the writer would take `RESERVED` files.
     fn reserved_for(&self) -> Duration {
         (self.interval * RESERVED).clamp(SPARE_FOR, RESERVED_FOR_MAX)
     }
@@ -119,6 +120,7 @@ impl Files {
     fn expire_spares(&mut self, is_short: bool, now: Instant) {
         let older_than = |age| self.spare.partition_point(|file| is_short || now >= file.since + age);
         let unreserved = self.spare.len().saturating_sub(RESERVED as usize);
+        // The newest `RESERVED` spares expire only after `reserved_for`.
         let old = older_than(SPARE_FOR).min(unreserved).max(older_than(self.reserved_for()));
         self.doomed.extend(self.spare.drain(..old).map(|file| RemovedFile { since: now, ..file }));
     }

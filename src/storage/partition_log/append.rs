@@ -272,12 +272,14 @@ impl PartitionLog {
         let changed_epochs = matches!(epochs, Cow::Owned(_)).then(|| epochs.into_owned());
         let is_transactional = batches.iter().any(|(header, _)| header.is_transactional());
         let has_grown = state.since_snapshot.appended_bytes >= self.config.producer_snapshot_bytes;
+        // A log with transactions must have a snapshot (`transactions.rs`, invariant 5).
         let due = (has_grown && state.has_outgrown_snapshot(0)) || (is_transactional && state.snapshots.is_empty());
         let snapshot = due.then(|| state.producer_snapshot());
         ops.extend(snapshot.iter().flat_map(|s| s.ops.iter().cloned()));
         ops.extend(is_transactional.then_some(StoreOp::RaiseFormat));
         ops.extend(changed.aborted.iter().copied().map(StoreOp::PutAborted));
         let has_marker = batches.iter().any(|(header, _)| header.is_control()) && !mutation!(MarkerWithoutFsync);
+        // A coordinator never resends a marker, so it is synced under any `durability`.
         let durability = if has_marker { Durability::Fsync } else { state.write_durability };
         let write = StoreWrite { partition: self.id, durability, ops, has_checked_batches: true };
         self.submit_write(state, write, Some(log_end), None)?;
@@ -320,6 +322,7 @@ pub(super) fn corrupt(error: BatchError) -> AppendError {
 fn split_batches(mut rest: Bytes, ignore_partial_tail: bool) -> Result<LogBatches, AppendError> {
     let mut batches = LogBatches::new();
     while !rest.is_empty() {
+        // Bytes 8..12 hold the batch's length, which excludes those first 12 bytes.
         let size = rest.get(8..12).and_then(|b| b.first_chunk().copied()).map(i32::from_be_bytes);
         let size = size
             .map(|length| usize::try_from(length).map_err(|_| AppendError::CorruptBatch("negative length".into())))

@@ -79,6 +79,7 @@ impl LogState {
         self.queued_piece.map_or(self.local_start, |piece| piece.start)
     }
 
+    /// Lowers the local start if the completed write `ticket` is that of the queued piece.
     pub(super) fn settle_piece(&mut self, ticket: u64) {
         if let Some(piece) = self.queued_piece.take_if(|piece| piece.ticket == ticket) {
             self.local_start = piece.start;
@@ -96,7 +97,7 @@ impl LogState {
 
     /// The class ranges after batches of the current class are added from `start` on.
     fn classes_from(&self, start: i64) -> Vec<ClassRange> {
-        let spent = self.class_ranges.partition_point(|it| it.from_offset <= self.local_start).saturating_sub(1);
+        let spent = self.class_ranges.partition_point(|range| range.from_offset <= self.local_start).saturating_sub(1);
         let mut ranges = self.class_ranges[spent..].to_vec();
         ranges[0].from_offset = self.local_start;
         ranges.insert(0, ClassRange { from_offset: start, class: self.class() });
@@ -160,6 +161,7 @@ impl LogBackfill {
 
         self.batches.retain(|(header, _)| header.last_offset() >= state.log_start);
         let mut bytes = 0;
+        // The piece is the newest batches, up to `max_bytes`. `last_left` is the one before it.
         let last_left = self.batches.iter().rposition(|(_, batch)| {
             let is_full = bytes >= max_bytes.max(1);
             bytes += batch.len();
@@ -173,6 +175,7 @@ impl LogBackfill {
         Ok(true)
     }
 
+    /// Whether offsets are left that end at the local start of an unchanged, undisturbed log.
     fn fits(&self, state: &LogState) -> bool {
         self.offsets.start.max(state.log_start) < self.offsets.end
             && state.local_start == self.offsets.end
@@ -248,7 +251,8 @@ impl LogBackfill {
                 chunk.add(header, now_ms).or_else(|| (number + 1 == piece.len()).then(|| chunk.entry_at(last_offset)));
             ops.extend(entry.map(|entry| self.put_bounded(entry)));
         }
-        let needs_snapshot = state.snapshots.first().is_none_or(|oldest| oldest.0 > state.high_watermark.max(end));
+        let needs_snapshot =
+            state.snapshots.first().is_none_or(|(taken_at, _)| *taken_at > state.high_watermark.max(end));
         let snapshot = needs_snapshot.then(|| ProducerState::default().encode());
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
         ops.push(StoreOp::PutMeta(meta.encode()));

@@ -74,13 +74,13 @@ impl LogState {
 
     /// Requests a snapshot, unless the newest one includes the batch at `offset`.
     pub(super) fn request_snapshot_of(&mut self, offset: i64) {
-        self.since_snapshot.is_requested |= self.snapshots.last().map_or(0, |newest| newest.0) <= offset;
+        self.since_snapshot.is_requested |= self.snapshots.last().map_or(0, |(taken_at, _)| *taken_at) <= offset;
     }
 
     /// Snapshots the producer state at the log end offset, and picks the older snapshots to delete.
     pub(super) fn producer_snapshot(&self) -> ProducerSnapshot {
         let (offset, bytes) = (self.log_end, self.producers.encode());
-        let offsets: Vec<i64> = self.snapshots.iter().map(|s| s.0).filter(|o| *o != offset).collect();
+        let offsets: Vec<i64> = self.snapshots.iter().map(|(taken_at, _)| *taken_at).filter(|o| *o != offset).collect();
         let below_watermark = offsets.iter().rposition(|o| *o <= self.high_watermark).unwrap_or(0);
         let mut replaced = offsets[..below_watermark].to_vec();
         // While the high watermark stalls, keep only the newest of the snapshots above it.
@@ -94,7 +94,7 @@ impl LogState {
 
     /// Records a snapshot after its write was queued.
     pub(super) fn take_snapshot(&mut self, snapshot: ProducerSnapshot) {
-        self.snapshots.retain(|s| s.0 != snapshot.offset && !snapshot.replaced.contains(&s.0));
+        self.snapshots.retain(|(taken_at, _)| *taken_at != snapshot.offset && !snapshot.replaced.contains(taken_at));
         self.snapshots.push((snapshot.offset, snapshot.bytes));
         self.since_snapshot = SinceSnapshot::default();
     }
@@ -140,6 +140,7 @@ impl PartitionLog {
             self.submit(&mut state, snapshot.ops.clone(), None, None)?;
             state.take_snapshot(snapshot);
         }
+        // Delete the oldest snapshot if the next one is committed and less than half its size.
         while let Some((next_offset, next)) = state.snapshots.get(1)
             && *next_offset <= state.high_watermark
             && state.snapshots[0].1.len() > 2 * next.len() + NEGLIGIBLE_SNAPSHOT_BYTES

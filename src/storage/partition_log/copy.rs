@@ -34,6 +34,7 @@ const ENTRIES_MAX: usize = 4096;
 /// A copy in progress. Await [`Self::settled`] before each step, and after `seal`, the last write.
 pub struct LogCopy {
     source: Arc<PartitionLog>,
+    /// The source's version and its count of cleaner rewrites when the copy began.
     version: (LogVersion, u64),
     /// An empty log that owns the copy's id and tracks its writes.
     target: Arc<PartitionLog>,
@@ -55,6 +56,7 @@ struct StepEntries {
     time: Vec<TimeIndexEntry>,
     aborted: Vec<AbortedTransaction>,
     abort_replay: Option<AbortReplay>,
+    /// Some entries were unreadable, and were derived from the batches.
     is_derived: bool,
 }
 

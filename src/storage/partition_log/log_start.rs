@@ -133,13 +133,13 @@ impl PartitionLog {
         let mut ops = state.delete_batches(state.local_start..offset);
         ops.push(StoreOp::DeleteTimeEntries(state.local_start..offset));
         let mut snapshots = state.snapshots.clone();
-        snapshots.retain(|s| s.0 >= offset);
+        snapshots.retain(|(taken_at, _)| *taken_at >= offset);
         if let Some(snapshot) = snapshot {
             ops.push(StoreOp::PutProducerSnapshot { offset, snapshot: snapshot.clone() });
             snapshots.insert(0, (offset, snapshot));
         }
-        let spent = state.snapshots.iter().filter(|s| s.0 < offset);
-        ops.extend(spent.map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
+        let spent = state.snapshots.iter().filter(|(taken_at, _)| *taken_at < offset);
+        ops.extend(spent.map(|(taken_at, _)| StoreOp::DeleteProducerSnapshot { offset: *taken_at }));
         let mut meta = self.meta(&state);
         meta.raise_log_start(log_start);
         meta.local_start = offset;
@@ -216,7 +216,7 @@ impl PartitionLog {
         // Deleted batches cannot be replayed, so a producer snapshot at or above the new start must
         // cover them. Older snapshots are deleted, because a replay from them would miss batches.
         let needs_snapshot =
-            !state.snapshots.iter().any(|s| (offset..=offset.max(state.high_watermark)).contains(&s.0));
+            !state.snapshots.iter().any(|(taken_at, _)| (offset..=offset.max(state.high_watermark)).contains(taken_at));
         let has_producers = !state.producers.producers().is_empty() || state.producers.has_transactions();
         if needs_snapshot && has_producers && offset < state.log_end && reads.producers.is_none() {
             let replay = state.replay_to(offset);

@@ -95,7 +95,9 @@ impl PartitionLog {
         let entries = state.producers.producers().iter();
         let open = entries.filter(|(_, entry)| entry.transaction_first_offset.is_some_and(is_older));
         // The source's producer epoch would fence a local producer with the same id.
-        let markers = open.map(|(id, _)| TransactionMarker::new(*id, 0, 0, false)).collect();
+        let (producer_epoch, coordinator_epoch, committed) = (0, 0, false);
+        let markers =
+            open.map(|(id, _)| TransactionMarker::new(*id, producer_epoch, coordinator_epoch, committed)).collect();
         self.queue_markers(state, markers, leader_epoch, now_ms)
     }
 

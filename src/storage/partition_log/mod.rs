@@ -225,6 +225,7 @@ struct DerivedDamage {
 struct LogState {
     log_start: i64,
     local_start: i64,
+    /// The lower local start that a queued backfill write stores (`backfill.rs`).
     queued_piece: Option<backfill::QueuedPiece>,
     /// Counts the deletions that a backfill can undo: a disk read that spans one is repeated.
     offloads: u64,
@@ -245,24 +246,30 @@ struct LogState {
     durability: Durability,
     /// The durability of new writes. It becomes `Os` only once the config is synced (invariant 6).
     write_durability: Durability,
+    /// The retention class in which each range of offsets is stored, ascending.
     class_ranges: Vec<ClassRange>,
     epochs: LeaderEpochCache,
     producers: ProducerState,
     aborted: AbortedCache,
+    /// Decides whether a transaction's verification is still valid (`verification.rs`).
     fences: GuardFences,
     /// Stored and queued producer snapshots, ascending by offset.
     snapshots: SmallVec<(i64, Bytes), USUAL_SNAPSHOTS>,
     since_snapshot: checkpoint::SinceSnapshot,
+    /// The batches after the last entry of the time index.
     chunk: OpenChunk,
     arrivals: arrivals::Arrivals,
     append_times: AppendTimes,
     stores_append_times: bool,
     first_kept: Option<retention::FirstKept>,
     cleaner: compaction::CleanerState,
+    /// The newest batches, in memory.
     tail: Tail,
     disk_consumers: cached_reads::DiskConsumers,
     in_flight: VecDeque<InFlight>,
+    /// A *ticket* numbers a write, so that its completion can be matched with `in_flight`.
     next_ticket: u64,
+    /// Callers of `when_synced`, by the offset that they wait for and a unique number.
     waiters: BTreeMap<(i64, u64), Waiter>,
     next_waiter: u64,
     /// Counts truncations: a read that spans one starts again.
@@ -559,7 +566,11 @@ impl PartitionLog {
     /// Whether the log can tell if the batch's sequence is the next of its producer.
     pub fn knows_sequence(&self, header: &RecordBatchHeader, transaction: TransactionCheck) -> bool {
         let state = self.state.lock();
-        state.producers.producers().get(&header.producer_id).is_some_and(|it| it.knows_sequence(header, transaction))
+        state
+            .producers
+            .producers()
+            .get(&header.producer_id)
+            .is_some_and(|entry| entry.knows_sequence(header, transaction))
     }
 
     /// First offset of the oldest transaction that has no marker.

@@ -74,6 +74,7 @@ impl LogState {
         state.basis_offset <= self.log_start || (state.basis_offset <= self.log_end && has_epoch())
     }
 
+    /// Whether the peer's differing version is safe for this log (the table in the module docs).
     fn can_take(&self, peer: &PeerBatch, last_offset: i64) -> bool {
         let own = self.compaction_state();
         let has_same_history = own.lineage == peer.state.lineage
@@ -149,6 +150,7 @@ impl PartitionLog {
                 own.basis_epoch = peer.state.basis_epoch;
             }
         })?;
+        // Counts as a truncation, which ends a running pass and invalidates cached reads.
         self.state.lock().truncations += u64::from(!mutation!(ContinuePassAfterRepair));
         let copy = peer.batch.clone().map_or_else(|| empty_batch(last_offset, epoch), Ok)?;
         self.add_copy(&mut run.write, last_offset, &copy)?;
@@ -239,6 +241,7 @@ struct Run {
     stored: Vec<DiskBatch>,
 }
 
+/// Whether `copy` is the damaged batch: its CRC field or the bytes under that CRC are equal.
 fn is_same(damaged: &[u8], copy: &[u8]) -> bool {
     damaged.len() == copy.len()
         && (batch_crc(damaged) == batch_crc(copy) || damaged.get(BATCH_PREFIX..) == copy.get(BATCH_PREFIX..))

@@ -103,7 +103,8 @@ impl PartitionLog {
         for (id, age) in ages {
             if let Some(idle_ms) = age {
                 state.producers.set_last_seen(*id, now_ms.saturating_sub(*idle_ms));
-            } else if state.producers.producers().get(id).is_some_and(|it| it.transaction_first_offset.is_none()) {
+            } else if state.producers.producers().get(id).is_some_and(|entry| entry.transaction_first_offset.is_none())
+            {
                 state.forget_producer(*id);
             }
         }

@@ -88,7 +88,7 @@ impl LogState {
             may_have_entries: true,
             cleaner,
             step_in_flight: self.step_in_flight().cloned(),
-            snapshot: self.snapshots.iter().rev().find(|s| s.0 <= end).cloned(),
+            snapshot: self.snapshots.iter().rev().find(|(taken_at, _)| *taken_at <= end).cloned(),
             // A mirrored transaction that has committed leaves no trace in the producer state.
             has_transactions: self.producers.has_transactions()
                 || self.aborted.may_have(&(end..i64::MAX))
@@ -340,6 +340,7 @@ impl PartitionLog {
         Ok(entry.filter(|e| e.last_offset >= replay.local_start))
     }
 
+    /// Where a replay without a snapshot begins: about `PRODUCER_REPLAY_BYTES_MAX` before `newest`.
     fn bounded_replay_start(&self, replay: &Replay, newest: Option<TimeIndexEntry>) -> Result<i64, StorageError> {
         let Some(newest) = newest else { return Ok(replay.local_start) };
         let mut entry = newest;

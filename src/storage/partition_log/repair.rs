@@ -77,6 +77,7 @@ impl PartitionLog {
         let class_ranges = state.class_ranges[..=class_range].to_vec();
         let keyless_from = state.damaged.get(&last_offset).and_then(|note| note.keyless_from);
         drop(state);
+        // A recheck may have shown already that no batch ends within the copy's offsets.
         let before = match keyless_from {
             Some(offset) if offset <= header.base_offset => None,
             _ => self.last_offset_below(&class_ranges, last_offset)?,

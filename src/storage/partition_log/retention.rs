@@ -148,6 +148,7 @@ impl PartitionLog {
             expiry.is_some_and(|expiry| expiry.covers(BatchAge { last_offset, max_timestamp: Some(timestamp) }))
         };
         let end_position = cleaner.net_position(open_chunk.position(), i64::MAX);
+        // Whether `retention.bytes` would remain without this chunk and those before it.
         let is_spare = |entry: &TimeIndexEntry, margin: u64| {
             let rest = end_position.saturating_sub(cleaner.net_position(entry.end_position, entry.last_offset));
             u64::try_from(retention_bytes).is_ok_and(|keep| rest >= keep + margin)

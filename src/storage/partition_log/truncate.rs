@@ -103,8 +103,8 @@ impl PartitionLog {
 
         let mut ops = state.delete_batches(end..i64::MAX);
         ops.push(StoreOp::DeleteTimeEntries(end..i64::MAX));
-        let later = state.snapshots.iter().filter(|s| s.0 > end);
-        ops.extend(later.map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
+        let later = state.snapshots.iter().filter(|(taken_at, _)| *taken_at > end);
+        ops.extend(later.map(|(taken_at, _)| StoreOp::DeleteProducerSnapshot { offset: *taken_at }));
         let mut meta = self.meta(&state);
         meta.epochs.truncate_from_end(end);
         meta.append_times.truncate(end);
@@ -114,7 +114,8 @@ impl PartitionLog {
         meta.held_from = meta.held_from.filter(|from| *from < end);
         meta.class_ranges = truncated_classes(&state.class_ranges, end);
         ops.push(StoreOp::PutMeta(meta.encode()));
-        let needs_snapshot = rebuilt.producers.has_transactions() && state.snapshots.iter().all(|s| s.0 > end);
+        let needs_snapshot =
+            rebuilt.producers.has_transactions() && state.snapshots.iter().all(|(taken_at, _)| *taken_at > end);
         let snapshot = needs_snapshot.then(|| rebuilt.producers.encode());
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset: end, snapshot }));
         if !mutation!(TruncationKeepsAbortedEntries) {
@@ -127,7 +128,7 @@ impl PartitionLog {
         state.class_ranges = meta.class_ranges;
         state.held_from = meta.held_from;
         state.cleaner.stored = meta.cleaner;
-        state.snapshots.retain(|s| s.0 <= end);
+        state.snapshots.retain(|(taken_at, _)| *taken_at <= end);
         state.snapshots.extend(snapshot.map(|snapshot| (end, snapshot)));
         state.aborted.truncate(end);
         let lost = state.lower_end(end);
@@ -168,7 +169,7 @@ impl PartitionLog {
             |class_range: &ClassRange| StoreOp::DeleteBatches { class: class_range.class, last_offsets: 0..i64::MAX };
         let mut ops: SmallVec<StoreOp, 4> = state.class_ranges.iter().map(delete_all).collect();
         ops.push(StoreOp::DeleteTimeEntries(0..i64::MAX));
-        ops.extend(state.snapshots.iter().map(|s| StoreOp::DeleteProducerSnapshot { offset: s.0 }));
+        ops.extend(state.snapshots.iter().map(|(taken_at, _)| StoreOp::DeleteProducerSnapshot { offset: *taken_at }));
         ops.extend(snapshot.clone().map(|snapshot| StoreOp::PutProducerSnapshot { offset, snapshot }));
         let mut meta = self.meta(&state);
         meta.epochs = epochs;

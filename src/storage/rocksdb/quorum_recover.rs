@@ -107,6 +107,7 @@ fn read_copy(log: &Path) -> Result<StoredMetadata, RecoverError> {
     })
 }
 
+/// Runs `read` with an unused scratch path beside `log`, and removes that afterwards.
 fn with_scratch(
     log: &Path,
     read: impl FnOnce(&Path) -> Result<StoredMetadata, RecoverError>,
@@ -154,6 +155,7 @@ pub fn resume(directory: &mut DataDirectory) -> Result<bool, RecoverError> {
     Ok(true)
 }
 
+/// Steps 2 to 4, which may be repeated.
 fn swap(directory: &mut DataDirectory, id: DirectoryId) -> Result<(), RecoverError> {
     if directory.voter_id().directory_id != id {
         move_aside(directory)?;

@@ -12,7 +12,11 @@
 //! 4. **sorts** or merges a chunk (`sorter`) instead. The two take turns, unless the relocation is
 //!    urgent.
 //!
-//! Before that, it tries to return each column family with a damaged table to normal (`recovery`).
+//! A *walk* scans the whole index. A *census* reads only what has changed, and updates the *runs*,
+//! which list what each segment holds. A segment is *sealed* once it takes no more batches.
+//!
+//! Before step 1, a pass tries to return each column family with a damaged table to normal
+//! (`recovery`).
 //!
 //! A pass tolerates some garbage to avoid copying, and less of it as free space falls. While the
 //! disk is short of space ([`SpacePressure`]), it copies much more, in steps that fit.

@@ -121,6 +121,7 @@ impl Stream {
                 announced = Some((log.offsets().log_end, log, bytes));
             }
             self.apply(event, &states, &producers, &times, None).await;
+            // Nothing was appended, so the I/O budget must not expect these bytes.
             if let Some((end, log, bytes)) = announced
                 && log.offsets().log_end <= end
             {

@@ -35,6 +35,8 @@ impl ReplicaService {
             let is_catching_up = leading.is_catching_up(slot.broker, log_end, || self.context.clock.now());
             is_catching_up.then(|| leading.needs_follower_urgently())
         };
+        // `None` if the follower is not catching up (invariant 2). An urgent one is sent there only
+        // for records on disk (invariant 4).
         let urgency = replica.with_leader(is_urgent).flatten();
         urgency.is_some_and(|is_urgent| !is_urgent || replica.log().is_on_disk(offset, i64::MAX))
     }

@@ -165,7 +165,8 @@ impl Cleaner {
         let result = AssertUnwindSafe(self.pass(&partition, settings)).catch_unwind().await;
         let has_advanced = partition.compaction_state().clean_offset > before;
         if has_advanced {
-            self.fetch_tasks.cleaned(partition.current_leader().0, id);
+            let (leader, _) = partition.current_leader();
+            self.fetch_tasks.cleaned(leader, id);
         }
         match result.unwrap_or(Err(PassError::Panicked)) {
             // A failed or deleted log is reported elsewhere.
@@ -202,7 +203,8 @@ impl Cleaner {
                 // If the write fails, so does the next step.
                 let _written = log.when_written().await;
             }
-            // At the budget's floor, the cleaner is slower than the log's producers.
+            // A log that is behind and still growing bypasses the I/O budget, whose lowest rate is
+            // slower than the log's producers.
             let is_outpaced = is_behind && log.offsets().log_end > end;
             let budget = if is_outpaced { storage::IoBudget::default() } else { log.io_budget() };
             let step_bytes = if is_outpaced { settings.outpaced_step_bytes } else { settings.step_bytes };

@@ -87,15 +87,15 @@ impl Cleaner {
         let mut compacted = Vec::new();
         let mut due = Vec::new();
         let mut backlogs = Vec::new();
+        // Visit the table one topic at a time, so that a topic without compaction costs one lookup.
         let mut next = table.keys().next().copied();
         while let Some(first) = next {
             let last = TopicIdPartition { partition: i32::MAX, ..first };
             next = table.range((Bound::Excluded(last), Bound::Unbounded)).next().map(|(id, _)| *id);
             let Some(policy) = self.policy(first) else { continue };
-            for (_, partition) in table
-                .range(first..=last)
-                .filter(|(_, partition)| partition.role().0 != Role::Offline && !partition.log().is_being_copied())
-            {
+            for (_, partition) in table.range(first..=last).filter(|(_, partition)| {
+                !matches!(partition.role(), (Role::Offline, _)) && !partition.log().is_being_copied()
+            }) {
                 compacted.push(partition.id());
                 // This fails on a follower. The next survey retries a refused write.
                 let _advanced = partition.advance_horizon();

@@ -128,6 +128,7 @@ impl DivergedLogs {
         if awaits_election(&image, log) {
             return Ok(None);
         }
+        // The replica was in sync when it was removed, and the partition has not changed since.
         let is_unchanged = image.partition(id).is_some_and(|now| Some(now.partition_epoch) == removed_in);
         if is_unchanged && self.logs.copies(id).len() == 1 {
             return Ok(Some(Proof::RemovedInSync));

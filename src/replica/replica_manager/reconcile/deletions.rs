@@ -55,6 +55,7 @@ impl Reconciler {
         let awaits_bucket =
             |why: &RetireReason| why.needs_bucket(log) && uploaded_offsets(&self.context, log).is_some();
         match self.retired(image, log).map(|why| why.local_proof(image, log).filter(|_| !awaits_bucket(&why))) {
+            // The outer option is whether the log is retired, the inner one whether it has a proof.
             Some(Some(proof)) => self.logs.delete(log, proof)?,
             Some(None) => self.context.diverged.add(log.topic_id_partition()),
             None => {}

@@ -122,7 +122,7 @@ impl Reconciler {
         let Some(partition) = self.table.get(id).filter(|partition| Arc::ptr_eq(&partition.log(), source)) else {
             return false;
         };
-        if partition.role().0 == Role::Offline || !target.is_online() || target.logs().get(&id).is_some() {
+        if matches!(partition.role(), (Role::Offline, _)) || !target.is_online() || target.logs().get(&id).is_some() {
             return false;
         }
         self.placement.lock().finishing = Some(id);

@@ -100,6 +100,7 @@ impl LogWaits {
     /// The last offset of a batch whose repair has failed, and the reason.
     pub fn unrepaired(&self) -> Option<(i64, &'static str)> {
         let failed = self.batches.iter().filter(|(_, wait)| !wait.retry_at.is_zero());
+        // Prefer a batch without any intact copy.
         let (last_offset, wait) = failed.min_by_key(|(_, wait)| !wait.has_no_copy)?;
         let cause = if wait.has_no_copy { "no replica has an intact copy" } else { "no usable copy is available yet" };
         Some((*last_offset, cause))
@@ -191,6 +192,7 @@ impl Repair {
         let high_watermark = partition.high_watermark();
         if role == Role::Offline || first >= high_watermark {
             let is_stuck = now.saturating_sub(since) > self.context.config.lag_max;
+            // Followers cannot fetch past this batch, so another replica must lead.
             if role == Role::Leader && is_stuck && !partition.log().is_cached(first) && partition.has_successor() {
                 partition.mark_failed("an uncommitted batch is damaged");
             }

@@ -54,6 +54,8 @@ impl Repair {
         }
     }
 
+    /// Fetches the batch that ends at `last_offset`, or the Kafka error code with which `source`
+    /// refuses it. `None` without a usable response.
     pub(in crate::replica_manager) async fn fetch_batch(
         &self,
         source: NodeId,

@@ -91,12 +91,12 @@ impl LogState {
             self.request_snapshot_of(overdue_end.min(committed_end) - 1);
         }
         // A pass can take a snapshot at the log end itself.
-        let mut snapshots = self.snapshots.iter().map(|snapshot| snapshot.0).chain([self.log_end]);
+        let mut snapshots = self.snapshots.iter().map(|(taken_at, _)| *taken_at).chain([self.log_end]);
         let mut end = snapshots.rfind(|offset| *offset <= committed_end).unwrap_or(0);
         // The bounds of a tiered log stop at the remote end, and a busy log keeps no snapshot that
         // old. A later one that is committed also spares a recovery the cleaned batches.
         let later = bounds.high_watermark..=self.high_watermark.min(self.synced_end);
-        if self.snapshots.iter().any(|snapshot| later.contains(&snapshot.0)) {
+        if self.snapshots.iter().any(|(taken_at, _)| later.contains(taken_at)) {
             end = committed_end;
         }
         if !mutation!(CleanOpenTransaction) {
@@ -132,6 +132,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         state.check_online()?;
         let CompactionState { clean_offset, horizon, .. } = state.compaction_state();
+        // Tombstones or markers may be waiting for the horizon.
         let is_held = clean_offset > horizon && state.has_expirable_below(clean_offset);
         let clean = CleanerBacklog {
             is_due: state.has_expirable_below(state.expiry_end(policy, now_ms)),

@@ -105,6 +105,7 @@ impl OffsetMap {
 
     /// The first slot in the probe sequence of `high` that is free or wanted.
     fn first_slot(&self, high: u64, is_wanted: impl Fn(&Slot) -> bool) -> usize {
+        // Scales the hash to the table's size without a division.
         let mut index = ((u128::from(high) * self.slots.len() as u128) >> 64) as usize;
         loop {
             let slot = &self.slots[index];

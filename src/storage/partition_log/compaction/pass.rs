@@ -124,7 +124,7 @@ impl PartitionLog {
         let number = state.cleaner.passes;
         let truncations = state.truncations;
         let usable = start..=state.high_watermark;
-        let snapshot = state.snapshots.iter().rfind(|snapshot| usable.contains(&snapshot.0)).cloned();
+        let snapshot = state.snapshots.iter().rfind(|(taken_at, _)| usable.contains(taken_at)).cloned();
         drop(state);
 
         let Some((offset, snapshot)) = snapshot else { return Ok(None) };

@@ -291,6 +291,7 @@ impl Pass<'_> {
             offsets.end = if old.len() == STEP_RUNS { end } else { offsets.end.max(end) };
         }
         let local_start = reads::local_start(db, log.partition);
+        // The preceding run is included, so that the first entries can join it.
         let previous = runs::last_in(db, log, local_start..offsets.start)?;
         let mut new = Vec::from_iter(previous.clone());
         let mut end = offsets.end;
@@ -302,6 +303,7 @@ impl Pass<'_> {
                 return true;
             }
             let splits = |run: &Run| run.range.offsets.start < start && start < run.range.offsets.end;
+            // A step ends only between two old runs, because each is replaced whole (invariant 2).
             if new.len() > STEP_RUNS && !old.iter().any(splits) {
                 end = start;
                 return false;

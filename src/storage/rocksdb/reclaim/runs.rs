@@ -65,6 +65,7 @@ impl Run {
 
     /// Adds the run that follows this one, unless they have to stay apart.
     pub fn join(&mut self, next: &Self) -> bool {
+        // Batches in the index (`INDEX` is the highest id) may join a run of any segment.
         let joins = (self.segment == next.segment || self.segment.max(next.segment) == SegmentId::INDEX)
             && (self.table_bytes > 0) == (next.table_bytes > 0)
             && self.bytes + self.inline_bytes < RUN_BYTES_MAX

@@ -92,6 +92,7 @@ impl Schedule {
             || (space.pressure.is_short && !self.was_short)
     }
 
+    /// The bytes deleted since the last walk.
     fn unseen(&self, space: SpaceState) -> u64 {
         space.deleted.saturating_sub(self.deleted)
     }
@@ -169,6 +170,7 @@ impl SortSchedule {
         self
     }
 
+    /// Whether the sorter waits, because producers need the disk's bandwidth.
     pub fn yields(&self) -> bool {
         self.saturated_since.is_some_and(|since| self.now.at < since + YIELD_FOR)
     }

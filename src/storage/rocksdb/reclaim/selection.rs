@@ -1,6 +1,9 @@
 //! Chooses the segments to *relocate*: to copy their live batches, and then remove them. Does no
 //! I/O.
 //!
+//! A relocation's segments are its *portion*, and its *budget* is the bytes that the copies may
+//! take.
+//!
 //! A journal segment holds batches of every log, so one log that stays keeps the space of those
 //! that go early: a shorter retention, a deleted topic, a reassigned replica, DeleteRecords. The
 //! first rule that applies decides, and takes the emptiest segments first:
@@ -83,6 +86,7 @@ impl File {
         self.bytes.saturating_sub(self.live)
     }
 
+    /// Whether this is a journal segment with much garbage and less than an eighth of live data.
     pub fn is_remnant(&self) -> bool {
         self.id.is_journal() && self.garbage() >= GARBAGE_MIN && self.live < self.bytes / 8
     }
@@ -122,6 +126,7 @@ impl Files {
         self.sealed.iter().filter(|file| file.age >= age).map(File::garbage).sum()
     }
 
+    /// Whether the garbage in files of at least `age` exceeds a quarter of the live data.
     pub fn has_too_much(&self, age: Duration) -> bool {
         self.garbage(age) >= GARBAGE_MIN && self.garbage(age) * LIVE_PER_GARBAGE > self.live
     }
@@ -175,6 +180,7 @@ impl Files {
         self.emptiest(|file| file.age >= AGE_MIN && file.is_remnant(), budget)
     }
 
+    /// The emptiest candidates that fit the budget, or else the emptiest one, to be done in parts.
     fn emptiest(&self, is_candidate: impl Fn(&File) -> bool, budget: u64) -> Option<Portion> {
         let mut files: Vec<&File> = self.sealed.iter().filter(|file| is_candidate(file)).collect();
         files.sort_by(|one, other| one.by_live_share(other));

@@ -244,9 +244,12 @@ impl Pass<'_> {
         Ok(remaining.drain(..count).collect())
     }
 
+    /// Chooses the files of the next merge, if any is worthwhile, beginning with the shortest runs.
     fn plan_merge(&mut self, candidates: &[Candidate], total_max: u64) -> Result<(), StorageError> {
         let mut tiers = BTreeMap::<Tier, Vec<Candidate>>::new();
         for one in candidates.iter().filter(|one| !one.segment.is_journal() && one.usage.unsorted_bytes == 0) {
+            // A file's tier is how many merges its runs are short of `LONG_RUN`. Long ones have
+            // none.
             if let Some(tier) = (LONG_RUN * one.usage.runs)
                 .checked_div(one.usage.bytes)
                 .and_then(|shortfall| shortfall.checked_ilog(MERGE_FACTOR))
@@ -305,12 +308,12 @@ fn is_worth_merging(runs: &[Run], long_run: u64) -> bool {
 
 /// Removes and returns the entries that form long runs with almost nothing between them.
 fn take_contiguous(entries: &mut Vec<Entry>) -> Vec<Entry> {
-    let is_near = |one: &Entry, next: &Entry| {
+    let is_adjacent = |one: &Entry, next: &Entry| {
         let gap = next.batches[0].location.range().start.checked_sub(one.last().location.range().end);
         next.follows(one) && next.segment() == one.segment() && gap.is_some_and(|gap| gap < LARGE_BATCH)
     };
     let mut stay = Vec::with_capacity(entries.len());
-    for run in entries.chunk_by(is_near) {
+    for run in entries.chunk_by(is_adjacent) {
         let bytes: u64 = run.iter().map(Entry::bytes).sum();
         let span = run[run.len() - 1].last().location.range().end - run[0].batches[0].location.range().start;
         let stays = run[0].segment() != SegmentId::INDEX && bytes >= LONG_RUN && bytes >= span / 8 * 7;

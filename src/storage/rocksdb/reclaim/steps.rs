@@ -88,6 +88,7 @@ impl Pass<'_> {
 
         let RewritePlan { portion, sortable, is_waiting } = self.plan_rewrites(files)?;
         let has_relocated = std::mem::take(&mut self.history.has_relocated);
+        // Sorting and relocation take turns, unless the relocation is urgent.
         let may_sort = portion.as_ref().is_none_or(|portion| has_relocated && !portion.is_urgent);
         let turn = if may_sort { self.take_sorting_turn(&sortable, begin.elapsed())? } else { SortingTurn::Idle(None) };
         let SortingTurn::Idle(sorts_next) = turn else {
@@ -126,6 +127,7 @@ impl Pass<'_> {
         Ok(has_shrunk)
     }
 
+    /// Leaves out the files that must wait, and chooses among the others what to relocate or sort.
     fn plan_rewrites(&mut self, mut files: Files) -> Result<RewritePlan, StorageError> {
         self.history.retry_at.retain(|id, at| *at > Instant::now() && files.sealed.iter().any(|file| file.id == *id));
         let deferred = files.set_aside(|file| self.history.retry_at.contains_key(&file.id));
@@ -160,6 +162,7 @@ impl Pass<'_> {
             );
         }
         let garbage = files.garbage(Duration::ZERO);
+        // Garbage that will qualify for a relocation once its files are `AGE_MIN` old.
         let awaits_age = (self.usages.is_some()
             && files.sealed.iter().any(|file| file.is_remnant() && file.age < AGE_MIN))
             || files.has_too_much(Duration::ZERO)
@@ -184,8 +187,8 @@ impl Pass<'_> {
             return self.reclaimer.queue.run(|writer| Ok((writer.end().segment, false)));
         }
         let is_urgent = self.pressure.is_short || flushes;
-        let most = if is_urgent { FILE_GARBAGE_MIN } else { u64::MAX };
-        let above = most.min(self.segment_bytes()? / SEALED_PER_ACTIVE);
+        let threshold_max = if is_urgent { FILE_GARBAGE_MIN } else { u64::MAX };
+        let above = threshold_max.min(self.segment_bytes()? / SEALED_PER_ACTIVE);
         let (sealed, active, seals_later) = self.reclaimer.queue.run(move |writer: &mut Writer| {
             let seals_later = !is_urgent && writer.has_recycled_within(AGE_MIN);
             let sealed = if seals_later { None } else { writer.seal_above(above)? };

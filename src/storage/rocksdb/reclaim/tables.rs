@@ -190,7 +190,7 @@ impl Pass<'_> {
             // The counts include deletions since the last checkpoint; a purge needs them flushed.
             self.checkpoint()?;
         }
-        candidates.sort_by(|one, other| other.0.total_cmp(&one.0));
+        candidates.sort_by(|(share, ..), (other_share, ..)| other_share.total_cmp(share));
         let (mut written, mut next) = (0, None);
         for (_, needed, unit, contents) in candidates {
             if written >= PORTION {

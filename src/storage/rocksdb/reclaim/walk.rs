@@ -216,6 +216,7 @@ impl Pass<'_> {
     }
 }
 
+/// The 12-byte key that `number` stands for: a partition id, then an offset.
 pub(super) fn key_of(number: u128) -> [u8; 12] {
     let [_, _, _, _, key @ ..] = number.to_be_bytes();
     key

@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 
+/// Three endings with and without extents, then the two `RELEASES`.
 const KINDS: usize = 8;
 
 fn store_of_kind(kind: usize) -> (TempDir, Contents) {
@@ -35,7 +36,8 @@ fn store_of_kind(kind: usize) -> (TempDir, Contents) {
 
 /// Damages one place, and returns a description of that.
 fn damage(directory: &Path, disk: &Disk, random: &mut StdRng) -> String {
-    let entries = [directory.to_owned(), directory.join("log")].into_iter().flat_map(|it| fs::read_dir(it).unwrap());
+    let entries =
+        [directory.to_owned(), directory.join("log")].into_iter().flat_map(|path| fs::read_dir(path).unwrap());
     let is_target = |path: &PathBuf| {
         let is_other = path.extension().is_some_and(|extension| extension == "trash");
         // A release has written no copy of it.

@@ -27,7 +27,9 @@ pub struct Candidate {
     /// `None` if the index holds the batch itself.
     pub location: Option<Location>,
     pub is_in_extent: bool,
+    /// RocksDB's sequence number of its key.
     pub sequence: u64,
+    /// A lost block may have deleted or replaced its key.
     pub is_suspect: bool,
     pub bytes: Bytes,
     /// `None` if the batch is damaged.

@@ -32,8 +32,8 @@ impl Checkpoint {
     }
 
     pub fn is_newer_than(&self, other: &Self) -> bool {
-        let age = |it: &Self| (it.end.map(|end| end.segment), it.numbers.commit);
-        age(self) > age(other)
+        let rank = |checkpoint: &Self| (checkpoint.end.map(|end| end.segment), checkpoint.numbers.commit);
+        rank(self) > rank(other)
     }
 }
 
@@ -50,8 +50,8 @@ impl Generation {
     /// Reads the commits around `checkpoint`, the index's last flush. Unless it `is_certain`, the
     /// real checkpoint may be later. **Blocks.**
     pub fn read(database: &Path, checkpoint: Checkpoint, is_certain: bool) -> Result<Self, StorageError> {
-        let segments = Segments::list_in(database).map_err(io_error)?.into_iter().filter(|it| it.id.is_journal());
-        let mut found = Self { sizes: segments.map(|it| (it.id, it.bytes)).collect(), ..Self::default() };
+        let segments = Segments::list_in(database).map_err(io_error)?.into_iter().filter(|file| file.id.is_journal());
+        let mut found = Self { sizes: segments.map(|file| (file.id, file.bytes)).collect(), ..Self::default() };
         let mut salt = checkpoint.end.map(|end| end.salt);
         let mut from = checkpoint.end.map(|end| end.segment);
         let mut may_be_newer = !is_certain;

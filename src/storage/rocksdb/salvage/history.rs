@@ -174,8 +174,11 @@ pub fn content(log: &PartitionLog) -> Result<Content, StorageError> {
         next = read.next_offset;
         for batch in read.batches {
             let header = header_of(&batch)?;
-            aborting
-                .extend(aborts.extract_if(.., |it| it.first_offset <= header.last_offset()).map(|it| it.producer_id));
+            aborting.extend(
+                aborts
+                    .extract_if(.., |abort| abort.first_offset <= header.last_offset())
+                    .map(|abort| abort.producer_id),
+            );
             if TransactionMarker::parse(&batch).is_some_and(|marker| !marker.committed) {
                 aborting.remove(&header.producer_id);
             } else if !header.is_control() && header.records_count > 0 {
@@ -247,8 +250,10 @@ pub fn assert_as_reported(path: &Path, written: &Contents, report: &SalvageRepor
             assert!(is_reported, "{case}: offset {offset} is lost in silence");
             lacking += 1;
         }
-        let hidden =
-            written.committed.iter().find(|it| found.batches.contains_key(it) && !found.committed.contains(it));
+        let hidden = written
+            .committed
+            .iter()
+            .find(|offset| found.batches.contains_key(offset) && !found.committed.contains(offset));
         assert!(
             hidden.is_none() || may_be_short || uncertain.contains(&Uncertainty::Transactions),
             "{case}: {hidden:?}"

@@ -107,7 +107,7 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
         }
         let is_first = self.is_empty && self.waiting.is_empty();
         if let Some(header) =
-            batch.header.filter(|it| batch.sequence > self.log.lost_commit_at && it.base_offset >= end)
+            batch.header.filter(|header| batch.sequence > self.log.lost_commit_at && header.base_offset >= end)
         {
             self.extend_meta(&header, batch.class);
         }
@@ -138,6 +138,7 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
             }
             return self.keep(batch, &header);
         }
+        // The batch is suspect: the second row of the table in the module docs decides.
         if !self.log.has_exact_meta || header.base_offset < self.cleaned_end() {
             self.left_out = batch.last_offset;
             self.log.loss.doubt(Uncertainty::Withheld);
@@ -168,6 +169,7 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
         self.log.doubts.iter().any(|doubt| hides(doubt) && *doubt.keys.start < end[..] && start[..] < *doubt.keys.end)
     }
 
+    /// Writes a batch to the new index, after filling the gap before it if records were lost there.
     fn keep(&mut self, batch: Candidate, header: &RecordBatchHeader) -> Result<(), StorageError> {
         let mut gap = self.end..header.base_offset;
         let has_lost_batch =
@@ -175,6 +177,7 @@ impl<'a, 'b> LogBuilder<'a, 'b> {
         if !self.log.has_exact_meta {
             gap = self.follow_batch(header, batch.class, gap, has_lost_batch);
         }
+        // Compaction and mirroring leave gaps in the offsets that are no loss.
         let may_be_sparse = gap.start < self.cleaned_end() || self.log.meta.mirror.was_ever_mirrored();
         if !gap.is_empty() && (has_lost_batch || !may_be_sparse) {
             self.fill(gap)?;

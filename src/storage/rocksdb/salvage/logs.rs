@@ -101,7 +101,8 @@ impl Logs<'_> {
                 while let batches = candidates.read()?
                     && !batches.is_empty()
                 {
-                    done += batches.iter().filter_map(|it| it.location).map(|it| u64::from(it.length)).sum::<u64>();
+                    done +=
+                        batches.iter().filter_map(|batch| batch.location).map(|at| u64::from(at.length)).sum::<u64>();
                     batches.into_iter().try_for_each(|batch| builder.add(batch))?;
                     progress(BackupProgress { step: "checking batches", done: done.min(total), total });
                 }
@@ -165,7 +166,8 @@ impl Logs<'_> {
             let loss = losses.get(&keys::loss_key(id)[..]).map(|(json, _)| LogLoss::decode(json)).transpose()?;
             let loss = loss.filter(|loss| self.keeps_accepted || loss.outlasts_old_stores()).unwrap_or_default();
             let [start, end] = [0, i64::MAX].map(|offset| offset_key(id, offset));
-            let is_used = |class: &LogClass| !has_exact_meta || meta.class_ranges.iter().any(|it| it.class == *class);
+            let is_used =
+                |class: &LogClass| !has_exact_meta || meta.class_ranges.iter().any(|range| range.class == *class);
             let classes: Vec<LogClass> = LogClass::ALL.into_iter().filter(is_used).collect();
             let mut doubts = Vec::from_iter(&self.survey.doubts);
             doubts.retain(|doubt| {
@@ -201,6 +203,7 @@ impl Logs<'_> {
         Ok(StoredEntries { entries: merge.take(&start[..]..&end[..])?, is_complete })
     }
 
+    /// Adds the uncertainties that concern the whole log, and decides whether its loss is accepted.
     fn complete_loss(&self, log: &mut OldLog<'_>, earlier: &LogLoss) {
         if !log.has_exact_meta {
             log.loss.doubt(Uncertainty::Metadata);
@@ -214,6 +217,7 @@ impl Logs<'_> {
     }
 }
 
+/// Whether a column family holds batches, and so belongs to a retention class.
 pub fn is_class(family: Family) -> bool {
     family != DEFAULT && family != TIME
 }

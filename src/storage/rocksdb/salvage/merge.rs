@@ -155,6 +155,7 @@ struct Tombstones<'a> {
 }
 
 impl Tombstones<'_> {
+    /// Whether a newer range tombstone covers this version. Calls must have ascending keys.
     fn hide(&mut self, key: &Key, sequence: u64) -> bool {
         while let Some(tombstone) = self.later.pop_if(|tombstone| tombstone.keys.start <= *key) {
             self.begun.push((tombstone.sequence, &tombstone.keys.end));
@@ -228,7 +229,10 @@ impl<'a> Merge<'a> {
             }
             self.push_head(index);
             let Some(version) = version else { continue };
-            let is_newest = self.previous.replace((version.key, family)).is_none_or(|it| it.0 != key || it.1 != family);
+            let is_newest = self
+                .previous
+                .replace((version.key, family))
+                .is_none_or(|(last_key, last_family)| last_key != key || last_family != family);
             let Some(value) = version.value.filter(|_| is_newest) else { continue };
             if self.tombstones.get_mut(family).is_some_and(|tombstones| tombstones.hide(&key, sequence)) {
                 continue;

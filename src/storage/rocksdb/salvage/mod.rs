@@ -152,6 +152,7 @@ pub fn can_save_later_commits(data_dir: &Path, db: &Database, recovered: u64) ->
     let numbers = CommitNumbers { commit: recovered, synced: recovered };
     let checkpoint = Checkpoint { numbers, end: writer::journal_end(db, ReadTier::All)? };
     let is_certain = true;
+    // Commit `recovered + 1` is the lost one.
     Ok(Generation::read(db.path(), checkpoint, is_certain)?.commits.range(recovered + 2..).next().is_some())
 }
 

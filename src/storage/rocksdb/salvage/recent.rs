@@ -152,6 +152,7 @@ fn find_run(
     Ok((generation, Run { first, last, synced, lacks_commits }))
 }
 
+/// The log that a key belongs to, if any.
 pub fn log_of(family: Family, key: &[u8]) -> Option<LocalPartitionId> {
     let id = match key {
         _ if family != DEFAULT => key,

@@ -87,8 +87,8 @@ impl RocksDbStore {
     /// all of them if the error names no known table.
     pub(super) fn note_damage_met_by_compaction(&self, index: &Index, what: &str) {
         let files = index.live_files().unwrap_or_default();
-        let of_text = files.iter().find(|file| what.contains(file.name.as_str()));
-        match of_text {
+        let named_table = files.iter().find(|file| what.contains(file.name.as_str()));
+        match named_table {
             Some(file) => drop(self.damaged.lock().insert(file.column_family_name.clone())),
             None => self.damaged.lock().extend(family_names().map(str::to_owned)),
         }

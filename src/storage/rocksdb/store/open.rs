@@ -31,6 +31,7 @@ impl RocksDbStore {
     pub(super) fn start(&self) -> Result<(), StorageError> {
         let mut directory = self.directory.lock();
         let path = self.database();
+        // Registers the metric.
         bad_sectors::count(0);
         bad_sectors::check_count(&path).map_err(io_error)?;
         let mark = self.path.join("sync.mark");
