@@ -1,9 +1,9 @@
 //! Mutations: deliberate bugs that check whether the simulations detect them.
 //!
-//! Production code evaluates `mutation!(Name)` on the line that the mutation changes. In a release
-//! build the macro expands to `false`: the mutations and their switch exist only in tests and with
-//! the feature `testing`. The binary that integration tests run contains the checks, but never
-//! enables a mutation.
+//! A test *plants* (enables) a mutation and expects a failure. Production code evaluates
+//! `mutation!(Name)` on the line that the mutation changes. In a release build the macro expands to
+//! `false`: the mutations and their switch exist only in tests and with the feature `testing`. The
+//! binary that integration tests run contains the checks, but never enables a mutation.
 //!
 //! The switch is thread-local. A simulated cluster runs on one thread, so no type has to carry the
 //! switch, and concurrent tests do not affect each other.

@@ -165,6 +165,7 @@ impl ClockGuard {
             }
             return Some(Doubt::Disagrees { ahead_ms: own.saturating_sub(median) });
         }
+        // This node agrees with itself, so half of the witnesses complete a majority.
         let has_majority = !agreeing.is_empty() && 2 * agreeing.len() >= witnesses.offsets.len();
         // Such a node cannot distinguish a wrong clock from a long downtime.
         let starts_alone = witnesses.is_alone && state.confirmed.is_none() && !state.has_jumped && !state.was_refuted;

@@ -11,9 +11,9 @@
 //! | is repeated by a client or a peer | [`Stalls::failed`] | on [`Stalls::clear`], or `EXPIRES_AFTER` after the last failure |
 //! | is repeated, and fails by a timeout | [`Stalls::timed_out`] | likewise, after `TIMEOUT_EXPIRES_AFTER` |
 //!
-//! A replica outside the ISR is no `catch_up` stall while its broker makes progress with other
-//! replicas of the same leader, or while it is throttled to a rate above 0. Retention and
-//! reclaiming stall with their second failed pass in a row, until a pass succeeds.
+//! A replica outside the ISR does not count as a `CatchUp` stall while its broker makes progress
+//! with other replicas of the same leader, or while it is throttled to a rate above 0. Retention
+//! and reclaiming stall with their second failed pass in a row, until a pass succeeds.
 //!
 //! Each node has one table. `PeerPool::stalls`, `PeerEvents::stalls` and `Admission::stalls` all
 //! return it. It holds at most `ENTRIES_MAX` entries of each [`Kind`], and `TEXT_MAX` bytes of

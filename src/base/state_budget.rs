@@ -32,7 +32,7 @@
 //! - `loaded_bytes` never exceeds usage, and only a load or a new limit raises it.
 //!
 //! Admission reserves nothing, so concurrent requests can each exceed a threshold by their own
-//! size. The one lock is a leaf.
+//! size. No other lock is taken under the one lock here.
 
 mod charges;
 mod holders;
@@ -170,6 +170,7 @@ impl Totals {
             Growth::Existing => reserves_from.saturating_add(self.limit / 8),
             Growth::Member => reserves_from.saturating_add(self.limit / 4),
         };
+        // A holder of under a sixteenth of the limit gets this threshold for any growth.
         let small_holders = threshold(Growth::Member).min(full.saturating_add(self.holders.largest_bytes()));
         let threshold = threshold(growth).max(if held < self.limit / 16 { small_holders } else { 0 });
         // Otherwise each restart would make space for more new state, without end.
@@ -235,7 +236,8 @@ impl StateBudget {
     /// Changes the limit. State above it is treated like loaded state: the reserves stay free.
     pub fn set_limit(&self, limit: usize) {
         if limit != self.limit() {
-            self.update(true, |totals| totals.limit = limit);
+            let frees_reserves = true;
+            self.update(frees_reserves, |totals| totals.limit = limit);
         }
     }
 

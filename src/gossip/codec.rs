@@ -1,6 +1,10 @@
 //! The wire format of the SWIM gossip with which nodes detect failures. Integers are big-endian.
 //! The only length fields are those that `foca` adds.
 //!
+//! A *generation* orders the identities of one node id, and an *incarnation* is one run of its
+//! process. *Refutations* counts how often a node has denied a suspicion; `foca` calls that number
+//! its incarnation.
+//!
 //! ```text
 //! identity  node i32 · generation u64 · incarnation 16 · family u8 (4, 6) · ip 4 or 16 · port u16
 //! member    identity · refutations u16 · state u8 (0 alive, 1 suspect, 2 down)
@@ -134,16 +138,16 @@ fn get_identity(buf: &mut impl Buf) -> Result<Identity, CodecError> {
 }
 
 fn put_message(buf: &mut Vec<u8>, message: &Message<Identity>) {
-    let mut third = |tag: u8, probe_number: u8, identity: &Identity| {
+    let mut put_indirect = |tag: u8, probe_number: u8, identity: &Identity| {
         buf.put_u8(tag);
         buf.put_u8(probe_number);
         put_identity(buf, identity);
     };
     match message {
-        Message::PingReq { target, probe_number } => third(2, *probe_number, target),
-        Message::IndirectPing { origin, probe_number } => third(3, *probe_number, origin),
-        Message::IndirectAck { target, probe_number } => third(4, *probe_number, target),
-        Message::ForwardedAck { origin, probe_number } => third(5, *probe_number, origin),
+        Message::PingReq { target, probe_number } => put_indirect(2, *probe_number, target),
+        Message::IndirectPing { origin, probe_number } => put_indirect(3, *probe_number, origin),
+        Message::IndirectAck { target, probe_number } => put_indirect(4, *probe_number, target),
+        Message::ForwardedAck { origin, probe_number } => put_indirect(5, *probe_number, origin),
         Message::Ping(probe_number) => buf.put_slice(&[0, *probe_number]),
         Message::Ack(probe_number) => buf.put_slice(&[1, *probe_number]),
         Message::Announce => buf.put_u8(6),
@@ -156,6 +160,7 @@ fn put_message(buf: &mut Vec<u8>, message: &Message<Identity>) {
 
 fn get_message(buf: &mut impl Buf) -> Result<Message<Identity>, CodecError> {
     let tag = buf.try_get_u8()?;
+    // Only the pings and acks, direct or indirect, have a probe number.
     let probe_number = if tag <= 5 { buf.try_get_u8()? } else { 0 };
     Ok(match tag {
         0 => Message::Ping(probe_number),

@@ -1,5 +1,8 @@
 //! Runs the SWIM state machine in one task over a UDP socket.
 //!
+//! A *seed* is the address of a known node, through which this one finds the others. (The `seed` in
+//! the config is the random number generator's.)
+//!
 //! The task owns the state machine. It reads the datagrams that have arrived before it handles
 //! timers. It sends without waiting for the socket, and drops a datagram that does not fit the send
 //! buffer. It also publishes the view and emits events.
@@ -128,6 +131,7 @@ impl Gossip {
             },
             now(),
         );
+        // Periodic timers expire together with the process's other ones, which saves wake-ups.
         swim.align = until_tick;
         let (view_sender, view) = watch::channel(Arc::new(MembershipView::default()));
         let (leaving, leaving_receiver) = watch::channel(false);

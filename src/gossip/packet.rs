@@ -1,4 +1,5 @@
-//! The envelope of a gossip datagram. A *generation* orders the identities of one node id.
+//! The envelope of a gossip datagram. A *generation* orders the identities of one node id, and
+//! *refutations* counts how often a node has denied a suspicion.
 //!
 //! ```text
 //! magic "RG" · version u8 (1) · flags u8 (0) · cluster id 16 · kind u8 · payload ·

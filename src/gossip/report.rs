@@ -18,7 +18,8 @@ pub(super) struct Reporter {
     changed: bool,
     events: VecDeque<GossipEvent>,
     held: BTreeMap<NodeId, HeldAccusation>,
-    // Only these members and the held ones can differ from the view.
+    // The members whose SWIM state may have changed. Only these and the held ones can differ from
+    // the view.
     marked: BTreeSet<NodeId>,
     contacts: BTreeMap<NodeId, Instant>,
     last_contact: Instant,
@@ -62,6 +63,8 @@ impl Reporter {
 
     /// Compares SWIM's state of the marked and held members with the view, in the order of ids.
     pub fn observe(&mut self, seen: &BTreeMap<NodeId, (GossipIdentity, Liveness)>, health: LocalHealth, now: Instant) {
+        // The view also reports on this node: `lonely` if it has heard from no other for a while,
+        // and its health score as `distrust`.
         let lonely = !seen.is_empty() && now.saturating_duration_since(self.last_contact) > self.lonely_after;
         if (self.view.lonely, self.view.distrust) != (lonely, health.score()) {
             (self.view.lonely, self.view.distrust) = (lonely, health.score());

@@ -15,7 +15,7 @@ use std::sync::Arc;
 const FLAGS_AT: usize = 3;
 const SIGNED: u8 = 1;
 
-/// Signs and verifies as `peer.security` demands.
+/// Signs (`seal`) and verifies (`open`) datagrams as `peer.security` demands.
 pub struct Signatures {
     pub secret: Option<Arc<ClusterSecret>>,
     pub mode: PeerMode,

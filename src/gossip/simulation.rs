@@ -25,7 +25,7 @@ struct World {
     sent: u64,
     loss: f64,
     // Datagrams between these and the rest are lost.
-    island: BTreeSet<i32>,
+    cut_off: BTreeSet<i32>,
     events: Vec<(i32, GossipEvent)>,
 }
 
@@ -53,7 +53,7 @@ impl World {
             in_flight: BTreeMap::new(),
             sent: 0,
             loss: 0.0,
-            island: BTreeSet::new(),
+            cut_off: BTreeSet::new(),
             events: Vec::new(),
         };
         (1..=size).for_each(|node| world.boot(identity(node, 1)));
@@ -138,7 +138,7 @@ impl World {
             running.bytes_sent += datagram.len() as u64;
             running.datagrams_sent += 1;
             let target = node_at(to);
-            let is_partitioned = self.island.contains(&node) != self.island.contains(&target);
+            let is_partitioned = self.cut_off.contains(&node) != self.cut_off.contains(&target);
             let lost = self.rng.random_bool(self.loss);
             let delay = Duration::from_micros(self.rng.random_range(100..2000));
             if !is_partitioned && !lost {
@@ -315,7 +315,7 @@ fn with_a_tenth_of_the_datagrams_lost_no_false_accusation_survives() {
 #[test]
 fn an_isolated_node_is_declared_down_accuses_no_other_and_rejoins() {
     let mut world = World::settled(5, 5);
-    world.island.insert(5);
+    world.cut_off.insert(5);
     let took = world.run_until(LIMIT, |world| world.others_see(5, Liveness::Down));
     assert!(took.is_some());
     world.run(Duration::from_secs(3));
@@ -324,7 +324,7 @@ fn an_isolated_node_is_declared_down_accuses_no_other_and_rejoins() {
         world.events.iter().filter(|(on, event)| *on == 5 && event.liveness == Liveness::Down).collect();
     assert!(accused_by_it.is_empty(), "{accused_by_it:?}");
 
-    world.island.clear();
+    world.cut_off.clear();
     let is_healed = |world: &World| world.everybody_is_alive() && !world.nodes[&5].swim.view().lonely;
     assert!(world.run_until(LIMIT, is_healed).is_some(), "the cluster heals");
 }
@@ -332,14 +332,14 @@ fn an_isolated_node_is_declared_down_accuses_no_other_and_rejoins() {
 #[test]
 fn two_halves_find_each_other_again() {
     let mut world = World::settled(6, 6);
-    world.island = BTreeSet::from([1, 2, 3]);
+    world.cut_off = BTreeSet::from([1, 2, 3]);
     let detected_after = world.run_until(LIMIT, |world| {
         let sees_down =
             |me: i32, other: i32| world.nodes[&me].swim.view().members[&NodeId(other)].liveness == Liveness::Down;
         (1..=3).all(|a| (4..=6).all(|b| sees_down(a, b) && sees_down(b, a)))
     });
     assert!(detected_after.is_some());
-    world.island.clear();
+    world.cut_off.clear();
     assert!(world.run_until(LIMIT, World::everybody_is_alive).is_some());
 }
 

@@ -1,5 +1,9 @@
 //! The SWIM state machine: datagrams, timers and time go in; datagrams, events and a view come out.
 //!
+//! An *accusation* tells a suspect directly that it is suspected, so that it can *refute* that by
+//! raising its refutation count, which the SWIM library `foca` calls its incarnation. Here an
+//! *incarnation* is one run of a process, and a *generation* orders the identities of one node id.
+//!
 //! It owns no clock and no socket. The caller passes the time with every input, and calls
 //! [`Swim::handle_timers`] when [`Swim::next_deadline`] is reached. After every input it collects
 //! the outgoing datagrams, the events and the view. When datagrams and timers are due together, the
@@ -298,9 +302,9 @@ impl Swim {
     // Returns whether the identity belongs to an unknown node. Fails if it is outdated, or if it
     // supersedes this node's own.
     fn check_identity(&mut self, identity: &GossipIdentity, now: Instant) -> Result<bool, DropReason> {
-        let ours = *self.foca.identity();
-        if identity.node_id == ours.node_id {
-            if identity.incarnation != ours.incarnation && identity.beats(&ours) {
+        let own = *self.foca.identity();
+        if identity.node_id == own.node_id {
+            if identity.incarnation != own.incarnation && identity.beats(&own) {
                 // An earlier process of this node whose clock was ahead, or a second process with
                 // the same node id.
                 self.supersede(identity.generation, now);
@@ -319,20 +323,20 @@ impl Swim {
     }
 
     fn supersede(&mut self, generation: u64, now: Instant) {
-        let ours = *self.foca.identity();
+        let own = *self.foca.identity();
         let too_soon = self.renewed.is_some_and(|renewed| now.saturating_duration_since(renewed) < RENEWAL_PAUSE);
-        if generation < ours.generation || generation > GENERATION_MAX || too_soon {
+        if generation < own.generation || generation > GENERATION_MAX || too_soon {
             return;
         }
         tracing::warn!(
-            node = ours.node_id.0,
-            generation = ours.generation,
+            node = own.node_id.0,
+            generation = own.generation,
             known = generation,
             "gossip reports a newer incarnation of this node: the clock was set back, or the node id is used twice"
         );
         self.renewed = Some(now);
         self.refuted_below = 0;
-        let next = GossipIdentity { generation: generation + 1, ..ours };
+        let next = GossipIdentity { generation: generation + 1, ..own };
         expect_ok(self.foca.change_identity(next, &mut self.effects));
         self.announce_to_seeds();
     }
@@ -345,12 +349,12 @@ impl Swim {
     }
 
     fn refute_accusation(&mut self, node_id: NodeId, generation: u64, refutations: u16, accuser: NodeId) {
-        let ours = *self.foca.identity();
-        if (node_id, generation) != (ours.node_id, ours.generation) {
+        let own = *self.foca.identity();
+        if (node_id, generation) != (own.node_id, own.generation) {
             return;
         }
         self.note_suspicion(refutations);
-        let suspicion = std::iter::once(Member::new(ours, refutations, State::Suspect));
+        let suspicion = std::iter::once(Member::new(own, refutations, State::Suspect));
         let do_broadcast = false;
         expect_ok(self.foca.apply_many(suspicion, do_broadcast, &mut self.effects));
         // Any message carries the refutation, but only an announce can be sent to a chosen node.
@@ -455,12 +459,12 @@ impl Swim {
     }
 
     fn scan_members(&mut self, now: Instant) {
-        let ours = self.node_id();
+        let own = self.node_id();
         let mut suspects = Vec::new();
         let mut count = 0;
         let any_leaves = !self.leaving.is_empty();
         // The library also keeps earlier identities of our own node id, as down.
-        for member in self.foca.iter_membership_state().filter(|member| member.id().node_id != ours) {
+        for member in self.foca.iter_membership_state().filter(|member| member.id().node_id != own) {
             count += 1;
             let is_leaving = any_leaves && self.leaving.contains(member.id());
             match self.examined.get_mut(count - 1) {

@@ -31,7 +31,7 @@ struct Requests {
 impl PeerBudget {
     /// Splits a budget of `total` bytes between the lanes and the responses.
     pub fn new(total: usize) -> Self {
-        let part = |thirty_seconds: usize| total / 32 * thirty_seconds;
+        let part = |parts_of_32: usize| total / 32 * parts_of_32;
         let lanes = Lane::ALL.map(|lane| {
             let bytes = part(match lane {
                 Lane::Control | Lane::Controller => 8,

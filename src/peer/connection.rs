@@ -129,6 +129,7 @@ impl Connection {
     ) -> Result<Arc<Self>, PeerError> {
         let DialedConnection { mut stream, peer, version } =
             dial(node, lane, &entry, &local, context.config, context.security).await?;
+        // The handshake cannot tell 0.4.0 from the older releases that are refused (`release`).
         if version < UNAMBIGUOUS_VERSION && context.releases.is_older(&peer, &entry).await == Some(true) {
             probe::send_goodbye(&mut stream).await;
             return Err(PeerError::Handshake { node, detail: release::refusal(node).into() });
@@ -253,6 +254,7 @@ impl ConnectionTask {
         let _open = self.metrics.count_open();
         let (peer, lane, direction) = (self.peer, self.lane, Direction::Outbound);
         self.events.send(PeerEvent::Opened { peer, lane, direction });
+        // Resolves if the cluster secret that authenticated this connection is withdrawn.
         let revoked = pin!(stream.revoked());
         let (read, write) = stream.split();
         let aborted = pin!(self.abort.cancelled());

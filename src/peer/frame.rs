@@ -29,6 +29,7 @@ const READ_INITIAL: usize = 16 << 20;
 
 const FLAG_RESPONSE: u16 = 1;
 const FLAG_ERROR: u16 = 2;
+const FLAGS_ERROR_RESPONSE: u16 = FLAG_RESPONSE | FLAG_ERROR;
 
 /// How much of a body its checksum covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +125,7 @@ pub(super) fn encode(
     header.put_u16(match role {
         Role::Request => 0,
         Role::Response => FLAG_RESPONSE,
-        Role::ErrorResponse => FLAG_RESPONSE | FLAG_ERROR,
+        Role::ErrorResponse => FLAGS_ERROR_RESPONSE,
     });
     header.put_u64(correlation);
     header.put_u32(u32::try_from(checked).expect("no more than the body"));
@@ -155,7 +156,7 @@ impl FrameHeader {
         let role = match flags {
             0 => Role::Request,
             FLAG_RESPONSE => Role::Response,
-            3 => Role::ErrorResponse,
+            FLAGS_ERROR_RESPONSE => Role::ErrorResponse,
             unknown => return Err(FrameError::Flags(unknown)),
         };
         Ok(Self { kind, role, correlation, body_len, checked, body_crc })
@@ -181,7 +182,8 @@ pub(super) async fn read_header<R: AsyncRead + Unpin>(
 
 /// Reads the body that belongs to a header. Not cancel-safe.
 pub(super) async fn read_body<R: AsyncRead + Unpin>(reader: &mut R, header: &FrameHeader) -> Result<Bytes, FrameError> {
-    // Only batches are outside the frame's checksum. The journal writes them from this buffer.
+    // Only record batches are outside the frame's checksum. Many such bytes get a pooled buffer,
+    // from which the store can write them to disk.
     let body = if header.body_len - header.checked >= POOLED_BYTES_MIN && header.body_len <= READ_INITIAL {
         read_pooled(reader, header.body_len).await?
     } else {

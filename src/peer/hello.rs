@@ -99,8 +99,8 @@ impl Hello {
         }
         // A missing cluster id on either side is not a mismatch. This is how an empty node learns
         // that a cluster exists.
-        if let (Some(theirs), Some(ours)) = (self.identity.cluster_id, local.cluster_id)
-            && theirs != ours
+        if let (Some(peer_cluster), Some(own_cluster)) = (self.identity.cluster_id, local.cluster_id)
+            && peer_cluster != own_cluster
         {
             return Err(Refusal::Cluster);
         }
@@ -221,7 +221,7 @@ pub(super) fn check_reply(reply: &HelloReply, local: &PeerIdentity, target: Node
         return Err(refused(Refusal::Target));
     }
     match (responder.cluster_id, local.cluster_id) {
-        (Some(theirs), Some(ours)) if theirs != ours => Err(refused(Refusal::Cluster)),
+        (Some(peer_cluster), Some(own_cluster)) if peer_cluster != own_cluster => Err(refused(Refusal::Cluster)),
         _ => Ok(version),
     }
 }

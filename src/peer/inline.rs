@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
 /// Maximum waiting inline requests per connection. They share one waker, so each wake-up polls them
-/// all. A follower parks one fetch at a time.
+/// all. A follower has only one fetch waiting at a time.
 const WAITING_MAX: usize = 4;
 
 /// The inline requests of one connection that wait. Only the connection's task takes the lock.

@@ -25,7 +25,7 @@ pub fn invalid(message: &str) -> PeerError {
     PeerError::Service { code: ErrorCode::InvalidRequest.code().unsigned_abs(), message: message.into() }
 }
 
-/// Refuses a request for a reason that the caller only reports.
+/// Refuses a request for a reason that the caller only reports, so its code has no meaning.
 pub fn refusal(reason: impl ToString) -> PeerError {
     PeerError::Service { code: 1, message: reason.to_string().into() }
 }

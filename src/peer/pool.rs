@@ -50,7 +50,7 @@ pub trait Carrier: Send + Sync {
 }
 
 /// A cheap handle for calling peers. Its connections run on their lane's runtime, unless the handle
-/// has its own runtime.
+/// has its own runtime. The fields are the shared state, the handle's purpose and that runtime.
 #[derive(Clone)]
 pub struct PeerPool(Arc<Inner>, Purpose, Option<Handle>);
 

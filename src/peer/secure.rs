@@ -32,6 +32,8 @@ use tokio::net::TcpStream;
 
 /// The hello's auth kind for this protocol.
 pub(super) const AUTH_SECRET: u16 = 1;
+/// The auth kind of a plain connection.
+pub(super) const AUTH_NONE: u16 = 0;
 const HELLO: &[u8] = b"hello";
 const CLIENT: &[u8] = b"client";
 const SERVER: &[u8] = b"server";

@@ -1,5 +1,7 @@
 //! The server end: the listener, handshakes, and the limits across all connections.
 //!
+//! Nodes of releases before 0.4.0 are refused; `release` finds out whether a peer *is older*.
+//!
 //! One task accepts connections. Each connection has one task for its handshake, and another for
 //! its `Session` on the runtime of its lane (class of traffic). Each request that does not run
 //! inline, in the session's task, has its own task. All tasks are tracked. On shutdown, `stopping`
@@ -10,7 +12,7 @@ use super::budget::PeerBudget;
 use super::hello::{self, Hello, HelloError, HelloReply};
 use super::metrics::{self, ConnectionMetrics};
 use super::release::{ReleaseCheck, UNAMBIGUOUS_VERSION};
-use super::secure::{AUTH_SECRET, PeerSecurity, PeerStream};
+use super::secure::{AUTH_NONE, AUTH_SECRET, PeerSecurity, PeerStream};
 use super::session::Session;
 use super::{
     AddressBook, Direction, Lane, LocalIdentity, PeerConfig, PeerEvent, PeerEvents, PeerIdentity, PeerServices,
@@ -259,8 +261,8 @@ impl Handshake {
         socket::tune(tcp, &self.shared.config)?;
         let (hello, payload) = hello::read_hello(tcp).await?;
         let is_allowed = match (hello.auth_kind, &self.shared.security) {
-            (0, None) => true,
-            (0, Some(security)) => security.mode != PeerMode::Require,
+            (AUTH_NONE, None) => true,
+            (AUTH_NONE, Some(security)) => security.mode != PeerMode::Require,
             (AUTH_SECRET, Some(security)) => security.verify_hello(tcp, &payload).await?,
             _ => false,
         };

@@ -84,7 +84,7 @@ impl Session {
                 },
             }
         };
-        // Requests outlive their connection (invariant 5).
+        // Requests outlive their connection (invariant 5 of the crate).
         self.inline.take().into_iter().for_each(|request| self.spawn(request));
         if reason == ClosedReason::LocalShutdown {
             // The writer sends the goodbye frame after the last response. Running requests hold the

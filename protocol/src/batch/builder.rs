@@ -121,6 +121,7 @@ impl RecordBatchBuilder {
         debug_assert!(offset_delta > self.last_offset_delta, "offsets rise");
         let base = *self.base_timestamp.get_or_insert(timestamp);
         let mut body = Vec::with_capacity(key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) + 16);
+        // The record's attributes, of which none are defined.
         body.push(0);
         put_varlong(&mut body, timestamp.wrapping_sub(base));
         put_varlong(&mut body, i64::from(offset_delta));

@@ -1,5 +1,7 @@
 //! Removes records from a batch, for log compaction.
 //!
+//! *Plain* bytes are uncompressed ones.
+//!
 //! A filtered batch keeps its identity: base and last offset, leader epoch, producer id, producer
 //! epoch and base sequence. The records that stay are copied byte for byte. Everything works on a
 //! stream, so no record and no key has to fit in memory, and nothing is allocated per record.
@@ -49,6 +51,7 @@ impl Selection {
         if is_kept {
             self.bits[self.seen / 64] |= 1 << (self.seen % 64);
             self.kept += 1;
+            // The size of the record's length as a zigzag varint.
             let length_bytes = (record.body_bytes * 2 + 1).ilog2() as usize / 7 + 1;
             self.plain_bytes += length_bytes + record.body_bytes;
             self.max_timestamp = self.max_timestamp.max(Some(record.timestamp));

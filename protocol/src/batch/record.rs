@@ -210,12 +210,12 @@ impl Iterator for RecordIter {
                 self.done = true;
                 return Err(BatchError::MalformedRecord { index: self.index - 1, what: "too many headers to decode" });
             }
-            Ok(own(&self.header, &self.plain, record))
+            Ok(to_owned_record(&self.header, &self.plain, record))
         }))
     }
 }
 
-fn own(batch: &RecordBatchHeader, plain: &Bytes, mut record: RecordRef<'_>) -> Record {
+fn to_owned_record(batch: &RecordBatchHeader, plain: &Bytes, mut record: RecordRef<'_>) -> Record {
     let slice = |part: Option<&[u8]>| part.map(|part| plain.slice_ref(part));
     Record {
         offset: record.offset(batch),

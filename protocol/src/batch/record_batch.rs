@@ -91,7 +91,7 @@ impl RecordBatch {
     #[must_use]
     pub fn assign_offsets(mut self, base_offset: i64, partition_leader_epoch: i32) -> Self {
         debug_assert!(base_offset >= 0 && base_offset < i64::MAX - i64::from(self.header.last_offset_delta));
-        let mut bytes = own(self.bytes);
+        let mut bytes = into_mutable(self.bytes);
         bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
         bytes[LEADER_EPOCH_AT..][..4].copy_from_slice(&partition_leader_epoch.to_be_bytes());
         self.header.base_offset = base_offset;
@@ -118,7 +118,7 @@ impl RecordBatch {
     /// Writes the header's timestamp type and largest timestamp into the bytes, with a new
     /// checksum.
     fn with_header_timestamps(mut self) -> Self {
-        let mut bytes = own(self.bytes);
+        let mut bytes = into_mutable(self.bytes);
         bytes[ATTRIBUTES_AT..][..2].copy_from_slice(&self.header.attributes.to_be_bytes());
         bytes[MAX_TIMESTAMP_AT..][..8].copy_from_slice(&self.header.max_timestamp.to_be_bytes());
         self.header.crc = crc32c(&bytes[ATTRIBUTES_AT..]);
@@ -154,7 +154,8 @@ pub(super) fn sealed(header: &mut RecordBatchHeader, records: &[u8]) -> Result<B
     Ok(bytes.freeze())
 }
 
-fn own(bytes: Bytes) -> BytesMut {
+/// Copies the bytes only if they are shared.
+fn into_mutable(bytes: Bytes) -> BytesMut {
     bytes.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]))
 }
 

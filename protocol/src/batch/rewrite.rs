@@ -87,6 +87,7 @@ impl RecordBatch {
         for offset_delta in 0..renumbered {
             length.clear();
             head.clear();
+            // Keeps the attributes and the timestamp delta, and replaces the offset delta.
             let rest = StreamedRecord::parse(&mut stream, offset_delta as usize, |record| {
                 head.push(record.byte()?);
                 put_varlong(&mut head, record.varlong()?);

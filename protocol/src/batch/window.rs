@@ -1,5 +1,7 @@
 //! [`RecordBatch::window`]: some consecutive records of a batch that is too large to decompress
 //! into memory.
+//!
+//! *Plain* bytes are uncompressed ones.
 
 use std::ops::Range;
 

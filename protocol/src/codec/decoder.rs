@@ -78,6 +78,7 @@ impl Decoder {
         Self { is_prefix: true, ..Self::new(prefix) }
     }
 
+    /// Whether a read has gone beyond the end of a [prefix](Self::of_prefix).
     pub(super) fn is_cut(&self) -> bool {
         self.is_cut
     }

@@ -93,8 +93,8 @@ impl Assignment {
             true => replicas.len(),
             false => min_insync_replicas.min(replicas.len()),
         };
-        // Evidence: enough remaining replicas are in the ISR, so they have every committed record.
-        // Damage that no read has found yet is not considered.
+        // Dropping replicas is safe: enough remaining ones are in the ISR, so they have every
+        // committed record. Damage that no read has found yet is not considered.
         let is_reached = in_sync >= needed.max(1) && self.adding.iter().all(|replica| isr.contains(replica));
         (is_reached || mutation!(MoveBeforeCaughtUp)).then(|| Self {
             directories: replicas.iter().map(|r| self.directory_of(*r)).collect(),

@@ -73,12 +73,13 @@ pub(super) fn end_growth<'r>(
         let topic = image.topics.by_name(&reassignment.partition.topic)?;
         let factor = usize::try_from(uncapped_factor(image, topic.id)?).ok()?;
         let old = topic.partition(reassignment.partition.partition)?;
-        let is_choice = match &reassignment.replicas {
+        let changes_factor = match &reassignment.replicas {
             // A plan that was made just before or during the growth only moves replicas.
             Some(target) => ![old.replication_factor(), old.target().len(), factor].contains(&target.len()),
+            // The operator cancels a reassignment that adds replicas.
             None => old.adding.len() > old.removing.len(),
         };
-        is_choice.then_some(topic.id)
+        changes_factor.then_some(topic.id)
     };
     let topics: BTreeSet<TopicId> = accepted.filter_map(overridden).collect();
     topics.into_iter().filter_map(|id| unmark(image, id)).collect()

@@ -29,7 +29,7 @@ const OPERATOR: &str = "operator";
 
 /// The records of a new cluster's first configs. `image` has the cluster's feature levels.
 pub(super) fn first_records(image: &MetadataImage, configs: &BTreeMap<String, String>) -> Vec<MetadataRecord> {
-    let sources = configs.keys().filter(|_| records_sources(image)).map(|name| source_record(name, SETTINGS));
+    let sources = configs.keys().filter(|_| can_record_sources(image)).map(|name| source_record(name, SETTINGS));
     configs.iter().map(|(name, value)| config_record(name, value)).chain(sources).collect()
 }
 
@@ -66,7 +66,7 @@ impl ClusterControl {
         let image = batch.image().clone();
         let mut records = Vec::new();
         for name in [MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE] {
-            let Some(safest) = self.safest(registered, name).filter(|_| records_sources(&image)) else { continue };
+            let Some(safest) = self.safest(registered, name).filter(|_| can_record_sources(&image)) else { continue };
             let change = safety(name, safest).cmp(&safety(name, current(&image, name)));
             let source = if image.configs.cluster(name).is_some() { source(&image, name) } else { Some(SETTINGS) };
             match source {
@@ -75,6 +75,7 @@ impl ClusterControl {
                     tracing::info!(name, value = safest, "the brokers' settings change a cluster-wide default");
                     records.extend([config_record(name, safest), source_record(name, SETTINGS)]);
                 }
+                // A value of unknown origin that equals the settings follows them from now on.
                 None if change.is_eq() => records.push(source_record(name, SETTINGS)),
                 _ => {}
             }
@@ -97,7 +98,7 @@ impl ClusterControl {
         named: &BTreeSet<&str>,
     ) -> Result<Vec<MetadataRecord>, ControllerError> {
         let mut records = Vec::new();
-        for &name in config_def::CLUSTER_WIDE.iter().filter(|_| records_sources(image)) {
+        for &name in config_def::CLUSTER_WIDE.iter().filter(|_| can_record_sources(image)) {
             let is_changed = desired.get(name).map(String::as_str) != image.configs.cluster(name);
             let new_source = match desired.contains_key(name) {
                 true if is_changed || named.contains(name) => OPERATOR,
@@ -169,7 +170,7 @@ fn current<'a>(image: &'a MetadataImage, name: &str) -> &'a str {
     image.configs.cluster(name).unwrap_or(built_in(name))
 }
 
-fn records_sources(image: &MetadataImage) -> bool {
+fn can_record_sources(image: &MetadataImage) -> bool {
     image.features.is_finalized(FeatureLevel::METADATA_9)
 }
 

@@ -118,6 +118,8 @@ impl ConfigControl<'_> {
             check_finalized(batch.image(), name, value)?;
             set(name, Some(value));
         }
+        // `SUSPENDED` is the controller's own note on a topic (`internal_growth`). Clients cannot
+        // see it, so their requests never remove it.
         for name in present.keys().filter(|name| !desired.contains_key(*name) && *name != SUSPENDED) {
             set(name, None);
         }
@@ -188,6 +190,7 @@ fn is_protection(name: &str) -> bool {
 
 /// Refuses a config or a value that a node of an earlier release would not know.
 pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) -> Result<(), ControllerError> {
+    // Each prefix of a config name, with the level that introduced it.
     let gates = [
         ("rookery.share.", FeatureLevel::METADATA_4),
         (config_def::BALANCER_PREFIX, FeatureLevel::METADATA_5),

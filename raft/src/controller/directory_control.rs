@@ -75,6 +75,7 @@ impl ClusterControl {
             {
                 return None;
             }
+            // Invariant 3: a change of directory waits for a stamp that is newer than the request.
             if registration.can_host(directory) && partition.directory_of(broker) != Some(directory) {
                 let synced = synced?;
                 // In an idle cluster, this record is what gives the broker a newer stamp.

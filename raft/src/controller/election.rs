@@ -79,6 +79,7 @@ impl Election {
     /// Runs the election. `suits` rates each replica.
     pub fn elect(self, candidates: &Candidates<'_>, suits: impl Fn(NodeId) -> Suitability) -> Winner {
         let Candidates { replicas, adding, isr, elr, last_known_elr, leader } = *candidates;
+        // `least` is the lowest suitability that a candidate may have.
         let in_sync = |least: Suitability| {
             let can_lead = |replica: &NodeId| isr.contains(replica) && suits(*replica) >= least;
             let preferred = replicas.first().copied().filter(|p| self == Election::Preferred && can_lead(p));

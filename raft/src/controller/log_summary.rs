@@ -42,6 +42,8 @@ impl LogSummary {
         Self { compacted_below: offset, ..self }
     }
 
+    /// Whether the epochs and their offsets ascend, and the log start and the high watermark lie
+    /// between 0 and the end.
     pub(super) fn is_valid(&self) -> bool {
         self.epochs.len() <= EPOCHS_MAX
             && self.epochs.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1)
@@ -67,14 +69,17 @@ impl LogSummary {
     pub(super) fn lacks_committed_of(&self, other: &Self) -> bool {
         let offset = other.high_watermark;
         let exact_epoch = |log: &Self| log.epoch_before(offset).filter(|_| offset > log.compacted_below);
-        self.end < offset || exact_epoch(self).zip(exact_epoch(other)).is_some_and(|(ours, theirs)| ours != theirs)
+        self.end < offset
+            || exact_epoch(self)
+                .zip(exact_epoch(other))
+                .is_some_and(|(own_epoch, other_epoch)| own_epoch != other_epoch)
     }
 
     /// Whether `other` is provably a proper prefix of this log, apart from deleted records.
     pub(super) fn extends(&self, other: &Self) -> bool {
         self.end > other.end
             && match self.epoch_before(other.end).zip(other.epoch_before(other.end)) {
-                Some((ours, theirs)) => ours == theirs,
+                Some((own_epoch, other_epoch)) => own_epoch == other_epoch,
                 None => self.start >= other.end,
             }
     }

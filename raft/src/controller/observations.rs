@@ -6,8 +6,8 @@
 //! cannot fill the metadata log. A deposed controller drops its queue, which then appears only in
 //! its process log. No decision depends on observations.
 //!
-//! Invariant: **a suspicion precedes each fencing for silence or a closed connection**, unless its
-//! batch is full.
+//! Invariant: **when a broker is fenced for silence or a closed connection, the event log shows the
+//! suspicion first**, unless its batch is full.
 //!
 //! Voter changes are Raft membership entries, which have neither a time nor an author. So the
 //! active controller also writes an observation for each of them, without delay.
@@ -57,11 +57,11 @@ impl Observations {
 
     /// The voters added and removed since the last call. A node with a new directory id counts as
     /// added, but not as removed.
-    pub(super) fn voters(&mut self, now: &[Voter]) -> Vec<Observation> {
-        if now.len() == self.voters.len() && now.iter().all(|voter| self.voters.contains(&voter.id)) {
+    pub(super) fn voters(&mut self, current: &[Voter]) -> Vec<Observation> {
+        if current.len() == self.voters.len() && current.iter().all(|voter| self.voters.contains(&voter.id)) {
             return Vec::new();
         }
-        let before = std::mem::replace(&mut self.voters, ids(now));
+        let before = std::mem::replace(&mut self.voters, ids(current));
         let reported = |finding| {
             move |id: &QuorumNodeId| Observation { broker: id.node_id, epoch: BrokerEpoch::UNKNOWN, finding, count: 1 }
         };

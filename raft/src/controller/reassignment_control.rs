@@ -30,6 +30,8 @@ impl PartitionControl<'_> {
             Ok(())
         };
         let results: Vec<_> = request.partitions.iter().map(&mut reassign).collect();
+        // An operator's reassignment can suspend or resume the growth of an internal topic, end
+        // that of a topic whose default factor was capped, and take a partition from the balancer.
         let accepted = request.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok());
         let claimed = image.schema_registry().map(|_| crate::image::schemas::SCHEMAS_TOPIC);
         for topic in crate::image::COORDINATOR_TOPICS.into_iter().chain(claimed) {

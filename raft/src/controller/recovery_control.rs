@@ -30,7 +30,8 @@ pub enum RecoveryCommand {
         /// The brokers that have each partition's log. Gaps become empty partitions.
         holders: BTreeMap<i32, BTreeSet<NodeId>>,
     },
-    /// Resumes stray deletion, retention, compaction and the balancer. Can be repeated.
+    /// Resumes the deletion of logs that the metadata does not list, retention, compaction and the
+    /// balancer. Can be repeated.
     Finish,
     /// Tiers these topics again, because only the bucket has their older records.
     ResumeTiering(BTreeSet<TopicId>),

@@ -40,6 +40,7 @@ impl Controller {
         let image = batch.image().clone();
         let claimed = image.schema_registry().map(|claim| claim.partition());
         let mut records = Vec::new();
+        // `next` is the claimed partition after the command.
         let (next, skips_ids) = match (command, claimed) {
             (SchemasCommand::Create { replication_factor }, _) => {
                 return self.create_schemas(batch, replication_factor);

@@ -39,6 +39,7 @@ use crate::record::{
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
+/// The id of log directory `n` of broker `id`.
 fn directory(id: i32, n: u8) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1000 + id as u128 * 10 + u128::from(n)))
 }
@@ -151,11 +152,13 @@ impl Cluster {
         reply
     }
 
+    /// Registers broker `id` and sends the heartbeat that unfences it.
     fn start(&mut self, id: i32) {
         self.register(id, &[(directory(id, 0), DirectoryState::Online)]).expect("registered");
         self.heartbeat(id);
     }
 
+    /// Sends the usual heartbeat of broker `id`, as changed by `edit`.
     fn beat(&mut self, id: i32, edit: impl FnOnce(&mut BrokerHeartbeatRequest)) -> ControllerResult {
         let mut request = BrokerHeartbeatRequest {
             id: NodeId(id),

@@ -1,4 +1,7 @@
 //! Creates and deletes topics, and adds partitions (part of Kafka's `ReplicationControlManager`).
+//!
+//! A request's `budget` is the number of partitions that it may still create. As in Kafka, -1 for
+//! the partition count or the replication factor means the default.
 
 use super::capped_topics;
 use super::cluster_control::ClusterControl;
@@ -332,7 +335,8 @@ impl TopicControl<'_> {
     ) -> ControllerResponse {
         let mut budget = self.config.partitions_per_request_max;
         let add = |topic: &NewPartitions| {
-            // First, because another cluster's `attach` must see this refusal for `_schemas` too.
+            // First, because `rookery mirror attach` on another cluster reads the source's cluster
+            // id from this refusal, also for `_schemas`.
             check_may_grow(batch.image(), &topic.topic)?;
             check_unclaimed(batch.image(), &topic.topic, "add partitions")?;
             self.add_partitions(batch, Cause::PartitionsRequested, topic, request.validate_only, &mut budget)

@@ -87,6 +87,7 @@ impl ClusterDelta {
         }
     }
 
+    /// Applies the cluster's first record, which has its id and its first voters.
     pub(super) fn form(&mut self, formation: &Formation) -> Result<(), InvalidRecordReason> {
         if self.image.formation.is_some() {
             return Err(InvalidRecordReason::SecondFormation);

@@ -1,5 +1,8 @@
 //! Derives the entries of the operators' event log from the records of a controller decision.
 //!
+//! A *decision* is the records of one operation. It begins with a `Provenance`, which says who
+//! decided, when and why.
+//!
 //! A decision yields few events, however many records it has: partitions that changed in the same
 //! way share one event, which lists the first few. This module cannot fail, and formats no text.
 
@@ -96,22 +99,22 @@ impl DecisionEvents {
     }
 
     fn finish(self, image: &mut EventsImage) {
-        let mut happenings = self.single;
+        let mut details = self.single;
         let lists = [
             (!self.deleted.is_empty()).then_some(EventDetail::TopicsDeleted(self.deleted)),
             (!self.created.is_empty()).then_some(EventDetail::TopicsCreated(self.created)),
             (!self.grown.is_empty()).then_some(EventDetail::PartitionsAdded(self.grown)),
             (!self.configs.is_empty()).then_some(EventDetail::ConfigsChanged(self.configs)),
         ];
-        happenings.extend(lists.into_iter().flatten());
-        happenings.extend(self.mirrors.into_values().map(EventDetail::ConfigsChanged));
+        details.extend(lists.into_iter().flatten());
+        details.extend(self.mirrors.into_values().map(EventDetail::ConfigsChanged));
         let (rules, quotas, credentials) = (self.rules, self.quotas, self.credentials);
         if [rules, quotas, credentials] != [0; 3] {
-            happenings.push(EventDetail::SecurityChanged { rules, quotas, credentials });
+            details.push(EventDetail::SecurityChanged { rules, quotas, credentials });
         }
         let of_kind = |(change, partitions)| EventDetail::PartitionsChanged { change, partitions };
-        happenings.extend(self.partitions.into_iter().map(of_kind));
-        for what in happenings {
+        details.extend(self.partitions.into_iter().map(of_kind));
+        for what in details {
             image.push(Event { offset: self.offset, provenance: self.provenance, what });
         }
     }

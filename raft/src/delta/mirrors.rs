@@ -17,6 +17,8 @@ impl MetadataDelta {
 
     pub(super) fn replay_mirror(&mut self, record: &MirrorRecord) -> Result<(), InvalidRecordReason> {
         self.note_mirror_change(record)?;
+        // Only the mirror may write to a mirrored `_schemas`, so the built-in schema registry gives
+        // up the topic.
         if let MirrorRecord::Topic { id, topic } = record
             && topic.state.is_mirrored()
             && self.topics.registry.owns(*id)

@@ -230,6 +230,7 @@ impl MetadataDelta {
         }
     }
 
+    /// Applies one record, and collects its event.
     fn take(&mut self, index: MetadataOffset, record: &MetadataRecord) -> Result<(), InvalidRecordReason> {
         let mut events = self.events.collector();
         match record {
@@ -284,6 +285,8 @@ impl MetadataDelta {
             MetadataRecord::PartitionChange(change) => {
                 let (topic, before, after) = self.topics.change_partition(change)?;
                 events.partition_changed(topic, change.partition, &before, &after);
+                // A new leader that is still recovering was elected uncleanly. Its epoch is
+                // remembered, because records from before it may be lost.
                 let is_election = after.has_leader() && after.leader_epoch != before.leader_epoch;
                 if is_election
                     && after.recovery_state == LeaderRecoveryState::Recovering

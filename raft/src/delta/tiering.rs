@@ -67,6 +67,7 @@ impl MetadataDelta {
 
     /// Recomputes whether the topic is tiered. Call after every record that can change that.
     pub(super) fn update_tiering(&mut self, id: TopicId) {
+        // The schema registry's topic is tiered whenever the cluster has claimed a bucket.
         let is_implied = self.topics.registry.owns(id) && self.topics.tiering.claim.is_some();
         let is_enabled = |name: &str| self.configs.image().topic(name, REMOTE_STORAGE_ENABLE) == Some("true");
         let is_tiered = self.topics.name_of(id).is_some_and(|name| is_implied || is_enabled(name));

@@ -1,4 +1,7 @@
 //! Applies topic and partition records to the metadata image, and tracks what they have changed.
+//!
+//! A topic name's *epoch floor* is the first leader epoch of its new partitions. A partition's
+//! *unclean epoch* is the leader epoch of its last unclean election.
 
 use super::InvalidRecordReason;
 use crate::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};

@@ -15,7 +15,8 @@ pub(crate) type ResourceConfigs = Arc<BTreeMap<String, String>>;
 pub struct ConfigsImage {
     pub(crate) topics: RedBlackTreeMapSync<String, ResourceConfigs>,
     pub(crate) others: RedBlackTreeMapSync<ConfigResource, ResourceConfigs>,
-    /// The state tables that have entries, by resource name.
+    /// The state tables (maps in which the controller keeps a feature's state) that have entries,
+    /// by resource name.
     pub(crate) tables: RedBlackTreeMapSync<String, super::TableImage>,
     /// Derived from `others`.
     name_pattern: Option<Arc<NamePattern>>,

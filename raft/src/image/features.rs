@@ -1,4 +1,5 @@
-//! Finalized features.
+//! Feature levels (KIP-584): those that this build supports, and those that the cluster has
+//! finalized.
 
 use crate::record::{FeatureLevel, FeatureRange, METADATA_VERSION_FEATURE};
 use rpds::RedBlackTreeMapSync;

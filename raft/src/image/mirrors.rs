@@ -53,6 +53,8 @@ impl MirrorsImage {
 
     /// The topics of each of a mirror's promotions.
     pub fn promotions(&self, name: &str) -> Vec<BTreeSet<TopicId>> {
+        // The topics of one promotion share a revision. If the whole mirror is promoted, they are
+        // all one.
         let is_whole = self.get(name).is_some_and(|mirror| matches!(mirror.phase, MirrorPhase::Promoting { .. }));
         let mut by_revision = BTreeMap::<Option<i64>, BTreeSet<TopicId>>::new();
         for (id, topic) in self.topics_of(name).filter(|(_, topic)| topic.state.is_promoting()) {
@@ -104,7 +106,8 @@ impl MirrorsImage {
         following.map(|(name, _)| name).find(|name| self.owns_user(name, user))
     }
 
-    /// The marks that follow when a client changes a user's credentials, or deletes the last one.
+    /// The marks that follow when a client changes a user's credentials, or deletes the last one. A
+    /// `RevokedUser` mark records that change, so that no mirror undoes it.
     pub(crate) fn user_revocations(&self, user: &str, is_deleted: bool) -> Vec<MirrorRecord> {
         let revoked = CopiedEntry::RevokedUser(user.to_owned());
         let marks = self.iter().filter_map(|(name, mirror)| {

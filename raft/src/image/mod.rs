@@ -6,7 +6,7 @@
 //! the same in the same order.
 //!
 //! Images are built from deltas or read from a snapshot ([`read_snapshot`], [`write_snapshot`]).
-//! This module makes no decisions, and has no soft state or clock.
+//! This module makes no decisions, and has no state outside the log, and no clock.
 
 mod acl_filter;
 mod acls;
@@ -65,7 +65,7 @@ pub(crate) const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", TRANSACT
 pub struct MetadataImage {
     /// The log index of the last entry in it; −1 before the first.
     pub offset: MetadataOffset,
-    /// The formation and the brokers.
+    /// The cluster's id, its voters and its brokers.
     pub cluster: ClusterImage,
     /// Topics and partitions.
     pub topics: TopicsImage,

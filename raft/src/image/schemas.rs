@@ -47,6 +47,7 @@ impl RegistryImage {
         self.0.topic = topic.unwrap_or(TopicId::NONE);
     }
 
+    /// Derives a new id epoch from `stamp`, the unique id of a controller decision.
     pub(crate) fn renew_id_epoch(&mut self, stamp: Stamp) {
         self.0.id_epoch = Uuid::from_u64_pair(stamp.term_id.0, stamp.offset.0.cast_unsigned());
     }

@@ -23,7 +23,8 @@ impl TieringImage {
         self.topics.get(&id).copied()
     }
 
-    /// The state of the claim, as the event log names it.
+    /// The state of the claim, as the event log names it. A *rehearsal* is a restored cluster that
+    /// only reads the bucket.
     pub(crate) fn claim_state(&self) -> &'static str {
         match (&self.claim, self.released) {
             (Some(claim), _) if claim.rehearsal => "rehearsal",

@@ -56,7 +56,7 @@ impl TopicConfigs {
     /// The topic's effective tiering configs. `None` unless it is tiered.
     pub fn tiering(&self, image: &MetadataImage, id: TopicId) -> Option<TieringConfig> {
         let topic: &str = &image.topics.by_id(id).filter(|_| image.is_tiered(id))?.name;
-        // A restore point needs all schemas.
+        // A backup in the bucket needs all schemas, so the registry's topic is never delayed.
         let may_lag = !image.topics.registry.owns(id);
         let copy_disabled = may_lag && self.text(image, topic, COPY_DISABLE) == "true";
         // Defaults differ between brokers and can change, so validation cannot rule out conflicts.
@@ -67,6 +67,7 @@ impl TopicConfigs {
         };
         let (local_retention_ms, lag_ms) = resolve(TIME_LIMITS);
         let (local_retention_bytes, lag_bytes) = resolve(SIZE_LIMITS);
+        // Either lag triggers an upload, so a lag of 0 means no delay. So do two without a limit.
         let lags = may_lag && !matches!((lag_ms, lag_bytes), (0, _) | (_, 0) | (-1, -1));
         Some(TieringConfig {
             local_retention_ms,

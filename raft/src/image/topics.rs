@@ -40,9 +40,11 @@ pub struct TopicsImage {
     pub(crate) by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
     pub(crate) by_name: RedBlackTreeMapSync<TopicName, TopicId>,
     pub(super) replica_index: ReplicaIndex,
+    /// By topic name, the first leader epoch of a new partition.
     pub(crate) epoch_floors: EpochFloors,
     pub(crate) unclean_epochs: RedBlackTreeMapSync<TopicIdPartition, LeaderEpoch>,
     pub(crate) mirrors: MirrorsImage,
+    /// Whether the built-in schema registry owns `_schemas`.
     pub(crate) registry: RegistryImage,
     pub(crate) tiering: TieringImage,
 }

@@ -1,5 +1,8 @@
 //! The single writer of the metadata log: the task of the active controller.
 //!
+//! The *lease* is the time after a majority's response in which no other leader can be elected.
+//! *Soft state* is what the controller keeps only in memory, such as the brokers' sessions.
+//!
 //! # States
 //!
 //! | state | what it does |

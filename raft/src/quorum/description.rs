@@ -1,4 +1,5 @@
-//! Builds the DescribeQuorum response.
+//! Builds the DescribeQuorum response. `heard` is the time since a node's last message, and
+//! `caught_up` the time since it last had the whole log.
 
 use super::status::QuorumStatus;
 use crate::controller::{LogProgress, QuorumDescription};

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 
-/// The first failure of the disk under one run of the quorum; clones share it.
+/// The first failure of the disk since the log was opened; clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct DiskFailure(Arc<Mutex<Option<QuorumStorageError>>>);
 

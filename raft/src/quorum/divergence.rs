@@ -1,6 +1,9 @@
 //! [`Divergence`]: reports that this node gets no metadata because its history has *forked*: after
 //! a disk rollback, it and a voter have different entries at the same offsets.
 //!
+//! A *stamp* identifies one controller decision, and with it the whole log before it. A voter's
+//! *standby observer* fetches metadata from the others while its own log gets no updates.
+//!
 //! | state | meaning | ends |
 //! |---|---|---|
 //! | none | | at a message of another history |

@@ -106,6 +106,7 @@ impl ElectionBackoff {
         self.term.and_then(|term| term.steady_until).is_some_and(|steady| now - steady < self.campaign_delay(now))
     }
 
+    /// Counts a term that `lasted` this long, if it ended early.
     fn ended(&mut self, lasted: Duration, now: Instant) {
         let before = self.campaign_delay(now);
         if lasted < self.lease * EARLY + before {
@@ -117,6 +118,7 @@ impl ElectionBackoff {
         }
     }
 
+    /// The number of terms that ended early, without those that are forgotten by `now`.
     fn count(&self, now: Instant) -> u32 {
         let forgotten = |since: Instant| (now - since).div_duration_f32(FORGOTTEN_AFTER) as u32;
         self.early_ends.map_or(0, |(count, since)| count.saturating_sub(forgotten(since)))

@@ -1,4 +1,5 @@
-//! Polls voters for the feature levels that they support, for the controller's upgrade gate.
+//! Polls voters for the feature levels that they support, so that the controller finalizes only
+//! levels that all of them can read.
 //!
 //! Reports are never cached, because a voter can be rolled back at any time.
 //!

@@ -154,16 +154,16 @@ impl Encode for Report {
 
 /// Why a proposal was not accepted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum ProposalRefusal {
     /// The node belongs to a cluster, or has accepted another set.
     #[error("it already stores {0}")]
-    Keeps(String),
+    AlreadyStores(String),
     /// The set does not include the node with its directory id.
     #[error("the proposed voters do not include it as {0}")]
-    NotNamed(QuorumNodeId),
+    NotIncluded(QuorumNodeId),
     /// The node is configured with other voters.
     #[error("its own list of voters is {0}")]
-    OtherList(String),
+    DifferentVoters(String),
 }
 
 /// The node's next action. `Poll` and `Propose` are safe to repeat.
@@ -171,8 +171,8 @@ pub enum Refusal {
 pub enum Step {
     /// Request a report from these nodes.
     Poll(Vec<NodeId>),
-    /// Store and sync this state, then call [`Formation::kept`].
-    Keep(Standing),
+    /// Store and sync this state, then call [`Formation::on_stored`].
+    Store(Standing),
     /// Propose the set to these voters.
     Propose(FirstVoters, Vec<QuorumNodeId>),
     /// Begin the Raft log with these voters.
@@ -191,7 +191,7 @@ pub struct Formation {
     /// The latest report of each reachable voter.
     reports: BTreeMap<NodeId, Report>,
     accepted: BTreeSet<QuorumNodeId>,
-    trouble: Option<String>,
+    last_refusal: Option<String>,
 }
 
 impl Formation {
@@ -203,7 +203,7 @@ impl Formation {
         new_cluster_id: ClusterId,
     ) -> Self {
         let accepted = BTreeSet::new();
-        Self { me, listed, standing, new_cluster_id, reports: BTreeMap::new(), accepted, trouble: None }
+        Self { me, listed, standing, new_cluster_id, reports: BTreeMap::new(), accepted, last_refusal: None }
     }
 
     /// This node's stored state.
@@ -236,7 +236,7 @@ impl Formation {
                 if missing.is_empty() { Step::Initialize(set.clone()) } else { Step::Propose(set.clone(), missing) }
             }
             Standing::Empty if self.is_coordinator() => match self.whole_set() {
-                Some(set) => Step::Keep(Standing::Prepared(set)),
+                Some(set) => Step::Store(Standing::Prepared(set)),
                 None => Step::Poll(self.others().collect()),
             },
             Standing::Empty | Standing::Prepared(_) => Step::Poll(self.others().collect()),
@@ -254,7 +254,7 @@ impl Formation {
     fn step_with_known_cluster(&self) -> Step {
         let known = self.known_cluster();
         match (&self.standing, known) {
-            (Standing::Empty, Some(id)) => Step::Keep(Standing::Joined(id)),
+            (Standing::Empty, Some(id)) => Step::Store(Standing::Joined(id)),
             // A voter that agreed to this cluster's first set is one of its voters: its log begins
             // by itself.
             (Standing::Prepared(set), Some(id)) if set.cluster_id == id => Step::Done(id),
@@ -295,33 +295,33 @@ impl Formation {
     }
 
     /// Records a voter's response to the proposal of `set`.
-    pub fn on_response(&mut self, set: &FirstVoters, from: QuorumNodeId, response: Result<(), Refusal>) {
+    pub fn on_response(&mut self, set: &FirstVoters, from: QuorumNodeId, response: Result<(), ProposalRefusal>) {
         if self.standing != Standing::Prepared(set.clone()) {
             return;
         }
         match response {
             Ok(()) => {
                 self.accepted.insert(from);
-                self.trouble = None;
+                self.last_refusal = None;
             }
-            Err(refusal) => self.trouble = Some(format!("node {from} refused to be an initial voter: {refusal}")),
+            Err(refusal) => self.last_refusal = Some(format!("node {from} refused to be an initial voter: {refusal}")),
         }
     }
 
     /// Checks a proposal. Returns the state to store before accepting, or `None` if it is stored.
-    pub(crate) fn on_proposal(&self, set: &FirstVoters) -> Result<Option<Standing>, Refusal> {
+    pub(crate) fn on_proposal(&self, set: &FirstVoters) -> Result<Option<Standing>, ProposalRefusal> {
         match &self.standing {
-            Standing::Prepared(kept) if kept == set => return Ok(None),
+            Standing::Prepared(stored) if stored == set => return Ok(None),
             Standing::Formed(id) if *id == set.cluster_id => return Ok(None),
             Standing::Empty => {}
-            other => return Err(Refusal::Keeps(other.to_string())),
+            other => return Err(ProposalRefusal::AlreadyStores(other.to_string())),
         }
         if !set.voters.contains_key(&self.me) {
-            return Err(Refusal::NotNamed(self.me));
+            return Err(ProposalRefusal::NotIncluded(self.me));
         }
         let proposed: Vec<NodeId> = set.voters.keys().map(|id| id.node_id).collect();
         if !proposed.iter().eq(self.listed.keys()) {
-            return Err(Refusal::OtherList(format!("{:?}", self.listed.keys().collect::<Vec<_>>())));
+            return Err(ProposalRefusal::DifferentVoters(format!("{:?}", self.listed.keys().collect::<Vec<_>>())));
         }
         Ok(Some(Standing::Prepared(set.clone())))
     }
@@ -333,7 +333,7 @@ impl Formation {
     }
 
     /// Records that `standing` is synced.
-    pub fn kept(&mut self, standing: Standing) {
+    pub fn on_stored(&mut self, standing: Standing) {
         self.standing = standing;
         self.accepted.clear();
     }
@@ -345,8 +345,8 @@ impl Formation {
 
     /// Describes for operators what formation is waiting for.
     pub fn why(&self) -> String {
-        if let Some(trouble) = &self.trouble {
-            return trouble.clone();
+        if let Some(last_refusal) = &self.last_refusal {
+            return last_refusal.clone();
         }
         let silent: Vec<String> =
             self.others().filter(|id| !self.reports.contains_key(id)).map(|id| self.name_with_address(id)).collect();
@@ -435,7 +435,7 @@ mod tests {
         }
         fn keep(&mut self, i: usize, standing: Standing) {
             self.nodes[i].disk = standing.clone();
-            self.nodes[i].formation.as_mut().expect("runs").kept(standing);
+            self.nodes[i].formation.as_mut().expect("runs").on_stored(standing);
         }
         /// Replicates the cluster's first log entry.
         fn replicate(&mut self, from: usize, to: usize) {
@@ -461,7 +461,7 @@ mod tests {
                         self.nodes[i].formation.as_mut().expect("runs").on_report(node, report);
                     }
                 }
-                Step::Keep(standing) => self.keep(i, standing),
+                Step::Store(standing) => self.keep(i, standing),
                 Step::Propose(set, to) => {
                     for id in to {
                         let j = id.node_id.0 as usize;
@@ -578,9 +578,9 @@ mod tests {
         assert!(world.initialized.is_empty() || world.initialized.len() == 1);
         let set = FirstVoters { cluster_id: ClusterId(Uuid::from_u128(9)), voters: BTreeMap::new() };
         let mut kept = Formation::new(world.id(1), BTreeMap::new(), Standing::Empty, set.cluster_id);
-        kept.kept(Standing::Prepared(set.clone()));
+        kept.on_stored(Standing::Prepared(set.clone()));
         let second = FirstVoters { cluster_id: ClusterId(Uuid::from_u128(8)), ..set.clone() };
-        assert!(matches!(kept.on_proposal(&second), Err(Refusal::Keeps(_))));
+        assert!(matches!(kept.on_proposal(&second), Err(ProposalRefusal::AlreadyStores(_))));
         assert_eq!(kept.on_proposal(&set), Ok(None));
     }
 

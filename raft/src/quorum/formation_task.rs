@@ -1,10 +1,13 @@
 //! The task that owns the [`Formation`] state machine and performs its I/O.
 //!
+//! *Formation* is how the configured voters agree to start a new cluster, exactly once. A node's
+//! `Standing` is the state of that agreement that it has stored.
+//!
 //! Proposals from peers arrive through a bounded mailbox. A watch channel publishes the stored
 //! state and the reason for waiting.
 
 use super::codec::Encode;
-use super::formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
+use super::formation::{FirstVoters, Formation, ProposalRefusal, Report, Standing, Step};
 use super::log_store::LogStore;
 use super::network::{Peers, fetch_report};
 use super::raft_handle::Raft;
@@ -36,7 +39,7 @@ pub struct FormationStatus {
 
 pub(crate) enum FormationMessage {
     /// A peer's proposal.
-    Propose(FirstVoters, oneshot::Sender<Result<(), Refusal>>),
+    Propose(FirstVoters, oneshot::Sender<Result<(), ProposalRefusal>>),
     /// A Raft message of the prepared cluster has arrived for this directory, so its log begins.
     Began(oneshot::Sender<()>),
     /// A cluster has addressed this node by a former directory id.
@@ -64,7 +67,7 @@ impl FormationHandle {
     }
 
     /// Hands a proposal to the task; `None` when it has stopped.
-    pub(crate) async fn propose(&self, set: FirstVoters) -> Option<Result<(), Refusal>> {
+    pub(crate) async fn propose(&self, set: FirstVoters) -> Option<Result<(), ProposalRefusal>> {
         let (tx, rx) = oneshot::channel();
         self.mailbox.send(FormationMessage::Propose(set, tx)).await.ok()?;
         rx.await.ok()
@@ -109,7 +112,7 @@ pub(crate) struct FormationTask<Rt: AsyncRuntime> {
 /// The responses to one round of requests.
 enum Round {
     Reports(Vec<(NodeId, Option<Report>)>),
-    Responses(FirstVoters, Vec<(QuorumNodeId, Option<Result<(), Refusal>>)>),
+    Responses(FirstVoters, Vec<(QuorumNodeId, Option<Result<(), ProposalRefusal>>)>),
 }
 
 impl<Rt: AsyncRuntime> FormationTask<Rt> {
@@ -147,10 +150,10 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
         loop {
             self.publish();
             match self.formation.next() {
-                Step::Keep(standing) => self.keep(standing).await?,
+                Step::Store(standing) => self.store(standing).await?,
                 Step::Initialize(set) => {
                     self.initialize(&set).await?;
-                    self.keep(Standing::Formed(set.cluster_id)).await?;
+                    self.store(Standing::Formed(set.cluster_id)).await?;
                 }
                 Step::Done(_) => match self.mailbox.recv().await {
                     Some(message) => self.respond(message).await?,
@@ -233,26 +236,26 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
             FormationMessage::Propose(set, tx) => {
                 let response = self.formation.on_proposal(&set);
                 if let Ok(Some(standing)) = &response {
-                    self.keep(standing.clone()).await?;
+                    self.store(standing.clone()).await?;
                 }
                 let _ = tx.send(response.map(|_| ()));
             }
             FormationMessage::Began(tx) => {
                 if let Standing::Prepared(set) = self.formation.standing() {
                     let cluster_id = set.cluster_id;
-                    self.keep(Standing::Formed(cluster_id)).await?;
+                    self.store(Standing::Formed(cluster_id)).await?;
                 }
                 let _ = tx.send(());
             }
             FormationMessage::Claimed(cluster_id) => {
                 if let Some(standing) = self.formation.on_claim(cluster_id) {
-                    self.keep(standing).await?;
+                    self.store(standing).await?;
                 }
             }
             FormationMessage::Settle(is_member, tx) => {
                 match self.formation.standing() {
-                    Standing::Joined(id) if is_member => self.keep(Standing::Formed(*id)).await?,
-                    Standing::Formed(id) if !is_member => self.keep(Standing::Joined(*id)).await?,
+                    Standing::Joined(id) if is_member => self.store(Standing::Formed(*id)).await?,
+                    Standing::Formed(id) if !is_member => self.store(Standing::Joined(*id)).await?,
                     _ => {}
                 }
                 self.publish();
@@ -263,12 +266,12 @@ impl<Rt: AsyncRuntime> FormationTask<Rt> {
         Ok(())
     }
 
-    async fn keep(&mut self, standing: Standing) -> Result<(), QuorumStorageError> {
+    async fn store(&mut self, standing: Standing) -> Result<(), QuorumStorageError> {
         self.log.put(MetaKey::Formation, standing.to_sealed()).await?;
         if let Some(cluster_id) = standing.cluster_id() {
             *self.peers.cluster_id.write() = cluster_id;
         }
-        self.formation.kept(standing);
+        self.formation.on_stored(standing);
         Ok(())
     }
 

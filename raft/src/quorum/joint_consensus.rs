@@ -33,7 +33,8 @@ pub(super) async fn finish_changes<Rt: AsyncRuntime>(
 ) -> Result<(), String> {
     loop {
         Rt::sleep(until_tick(POLL_INTERVAL)).await;
-        if !leadership.borrow().active || intended(&raft).1 {
+        let (_, is_settled) = target_voters(&raft);
+        if !leadership.borrow().active || is_settled {
             continue;
         }
         let Ok(_one_at_a_time) = voter_change_lock.try_lock() else { continue };
@@ -44,7 +45,7 @@ pub(super) async fn finish_changes<Rt: AsyncRuntime>(
 }
 
 pub(super) async fn finish<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Result<(), QuorumError> {
-    let (voters, is_settled) = intended(raft);
+    let (voters, is_settled) = target_voters(raft);
     if is_settled {
         return Ok(());
     }
@@ -54,7 +55,7 @@ pub(super) async fn finish<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> Result<(), Quor
 }
 
 /// The voters after the latest change, and whether that change has left joint consensus.
-pub(super) fn intended<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNodeId>, bool) {
+pub(super) fn target_voters<Rt: AsyncRuntime>(raft: &Raft<Rt>) -> (BTreeSet<QuorumNodeId>, bool) {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let sets = metrics.membership_config.get_joint_config();

@@ -142,6 +142,7 @@ impl Lease {
         may_campaign: Arc<AtomicBool>,
     ) -> Result<(), String> {
         let metrics = raft.metrics();
+        // While this node leads: its term, and since when.
         let mut leads: Option<(u64, Rt::Instant)> = None;
         let mut follows = false;
         loop {

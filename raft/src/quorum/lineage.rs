@@ -1,6 +1,9 @@
 //! [`Lineage`]: an outline of one voter's log, from which another voter can detect a *fork*: two
 //! logs that Raft cannot safely reconcile.
 //!
+//! A *decision* is an entry with the controller's records, as opposed to one of Raft's own. A
+//! [`Stamp`] identifies a decision by its term id and offset.
+//!
 //! Raft assumes that two logs with the same term at the same index are equal up to there. A voter
 //! with a rolled-back disk breaks that, because it can help elect a second leader for a used term.
 //! A lineage therefore lists each term of the log with its random [`TermId`], including the terms
@@ -186,12 +189,14 @@ impl Lineage {
 
     /// Whether this log has another's entry at `index`. For a purged entry, the stamp decides.
     fn has_index(&self, index: Option<u64>, difference: Option<u64>) -> bool {
+        // An excerpt proves nothing about the indexes before its first span.
         let is_described = self.history.is_some() || self.spans.first().map(|span| span.first) <= index.or(Some(0));
         is_described
             && index <= self.spans.last().map(|span| span.last)
             && difference.is_none_or(|difference| index < Some(difference))
     }
 
+    /// Whether this log or its history has the decision, or a recovery has superseded it.
     fn has_stamp(&self, stamp: Option<Stamp>) -> bool {
         stamp.is_none_or(|stamp| {
             self.spans_include(stamp) || self.history.as_ref().is_some_and(|history| continues(history, stamp))

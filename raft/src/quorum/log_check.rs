@@ -1,5 +1,8 @@
 //! Checks a metadata log and its snapshot before Raft starts. That gives typed errors, whereas
 //! openraft reports most of them only as text.
+//!
+//! The `meta` calls only decode the single values beside the log, such as the vote, to verify their
+//! checksums.
 
 use super::formation::Standing;
 use super::log_store::{READ_BYTES, meta, unseal_entry};

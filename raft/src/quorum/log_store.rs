@@ -1,11 +1,13 @@
 //! openraft's log storage, on top of a [`QuorumStorage`](super::storage::QuorumStorage).
 //!
+//! A stored value is *sealed*: it has a format byte and a checksum (`codec`).
+//!
 //! # State
 //!
 //! [`View`] mirrors what the storage will hold once its queue is drained: the vote, the purged and
-//! committed ids, the log's range, and the newest entries up to a byte budget. RaftCore is the only
-//! writer, and updates the view as it queues each write, so both have the same order. Replication,
-//! the state machine and observers only read.
+//! committed ids, the log's range, and the newest entries up to a byte budget. openraft's core task
+//! is the only writer, and updates the view as it queues each write, so both have the same order.
+//! Replication, the state machine and observers only read.
 //!
 //! # Why reads are consistent
 //!

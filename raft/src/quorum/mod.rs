@@ -107,7 +107,7 @@ mod wire;
 pub use codec::DecodeError;
 pub use config::QuorumConfig;
 pub use error::{LeaderHint, QuorumError};
-pub use formation::{FirstVoters, Formation, Refusal, Report, Standing, Step};
+pub use formation::{FirstVoters, Formation, ProposalRefusal, Report, Standing, Step};
 pub use formation_task::FormationStatus;
 pub use log_check::check_log;
 pub use memory_storage::{MemoryDisk, MemoryStorage};

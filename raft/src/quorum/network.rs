@@ -298,12 +298,14 @@ impl<Rt: AsyncRuntime> PeerClient<Rt> {
             })?;
             let request = Request::Snapshot { vote, session, offset, total, part };
             let reply = self.replicate(Transfer::Snapshot, &request, self.peers.timeouts.snapshot).await?;
-            let Reply::Snapshot { vote: theirs } = reply else { return Err(rpc_error(CallError::Unexpected).into()) };
-            let theirs = if theirs == vote { vote } else { deposing_vote(vote, theirs) };
+            let Reply::Snapshot { vote: peer_vote } = reply else {
+                return Err(rpc_error(CallError::Unexpected).into());
+            };
+            let peer_vote = if peer_vote == vote { vote } else { deposing_vote(vote, peer_vote) };
             offset += n as u64;
-            if offset == total || theirs > vote {
+            if offset == total || peer_vote > vote {
                 self.peers.stalls.lock().succeeded(self.target.node_id);
-                return Ok(SnapshotResponse::new(theirs));
+                return Ok(SnapshotResponse::new(peer_vote));
             }
         }
     }
@@ -344,8 +346,8 @@ impl<Rt: AsyncRuntime> RaftNetworkV2<TypeConfig<Rt>> for PeerClient<Rt> {
                 self.note_missing_entry(Some(log_id.index));
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            Reply::Append(AppendReply::HigherVote(theirs)) => {
-                Ok(Err(AppendError::HigherVote(deposing_vote(vote, theirs))))
+            Reply::Append(AppendReply::HigherVote(peer_vote)) => {
+                Ok(Err(AppendError::HigherVote(deposing_vote(vote, peer_vote))))
             }
             _ => Err(rpc_error(CallError::Unexpected)),
         }

@@ -410,11 +410,13 @@ impl Task {
     /// Learns the cluster id and the current voters from a node.
     async fn learn<Rt: AsyncRuntime>(&mut self, node_id: NodeId, node: &QuorumNode) -> Result<(), FetchError> {
         let (report, voters) = fetch_report::<Rt>(&self.peers, node_id, node).await.ok_or(FetchError::NoCluster)?;
-        let mine = *self.peers.cluster_id.read();
+        let own_cluster_id = *self.peers.cluster_id.read();
         match report.standing {
-            Standing::Formed(theirs) | Standing::Joined(theirs) if mine == ClusterId::NONE || mine == theirs => {
-                *self.peers.cluster_id.write() = theirs;
-                self.status.send_modify(|status| status.cluster_id = Some(theirs));
+            Standing::Formed(cluster_id) | Standing::Joined(cluster_id)
+                if own_cluster_id == ClusterId::NONE || own_cluster_id == cluster_id =>
+            {
+                *self.peers.cluster_id.write() = cluster_id;
+                self.status.send_modify(|status| status.cluster_id = Some(cluster_id));
                 self.listed.extend(voters.into_iter().map(|(id, node)| (id.node_id, node)));
                 Ok(())
             }
@@ -453,13 +455,13 @@ impl Task {
         loop {
             let request = Request::FetchSnapshot { last, offset };
             let reply = self.peers.call::<Rt>(target, node, &request, None, self.peers.timeouts.snapshot).await?;
-            let Reply::SnapshotPart { last: theirs, total, part } = reply else {
+            let Reply::SnapshotPart { last: snapshot_last, total, part } = reply else {
                 return Err(CallError::Unexpected.into());
             };
-            if part.is_empty() || (offset > 0 && theirs != last) {
+            if part.is_empty() || (offset > 0 && snapshot_last != last) {
                 return Err(CallError::Unexpected.into());
             }
-            last = theirs;
+            last = snapshot_last;
             offset += part.len() as u64;
             let mut writing = sink.take().expect("the sink is put back after every part but the last");
             writing = self.snapshots.blocking::<Rt, _>(move |_| writing.write(&part).map(|()| writing)).await?;

@@ -1,5 +1,8 @@
 //! Merges images from several sources into one sequence for the publishers.
 //!
+//! A *publisher* is a receiver of metadata updates, such as the replica manager. A *stamp*
+//! identifies an image's last controller decision, and with it the whole log before it.
+//!
 //! A voter's source is its Raft log. A node that is becoming a voter has two: its observer, and its
 //! own log, which catches up from the start. Both deliver the same committed log, so images at one
 //! offset are equal, and any that is not newer than the last published one can be skipped. One lock

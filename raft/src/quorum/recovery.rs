@@ -13,8 +13,9 @@
 //!    leader epochs of new topics (*epoch floors*) jump too, because clients know topics that the
 //!    source lacks.
 //! 2. **Jumps end on round numbers.** If an earlier recovery was itself lost, this one reuses its
-//!    numbers, and starts at the same index. Brokers of the lost one then count as diverged, not as
-//!    superseded, and stay out until the recovery is repeated.
+//!    numbers, and starts at the same index. Brokers of the lost one then have metadata that this
+//!    recovery does not override (`Ancestry::Diverged`), and stay out until the recovery is
+//!    repeated.
 //! 3. **Nothing in the source makes a leader.** Every partition loses its leader, ISR and ELR, and
 //!    every broker its epoch. The controller elects by the logs that the brokers report.
 //! 4. **The image is marked as recovering**, so brokers keep the logs that it does not list.

@@ -91,16 +91,16 @@ pub(super) fn abstention(term: u64) -> VoteValue {
     VoteValue::new(term, QuorumNodeId::default())
 }
 
-/// The vote that makes a leader step down after a voter rejected its `own` in favor of `theirs`.
+/// The vote that makes a leader step down after a voter rejected its `own` in favor of `peer_vote`.
 /// openraft cannot handle the two cases that only a rollback causes: a second leader of the same
 /// term, and a later vote for this leader, which it has forgotten.
-pub(super) fn deposing_vote(own: VoteValue, theirs: VoteValue) -> VoteValue {
-    if theirs.leader_id.term <= own.leader_id.term {
+pub(super) fn deposing_vote(own: VoteValue, peer_vote: VoteValue) -> VoteValue {
+    if peer_vote.leader_id.term <= own.leader_id.term {
         abstention(own.leader_id.term.saturating_add(1))
-    } else if theirs.leader_id.voted_for == own.leader_id.voted_for {
-        abstention(theirs.leader_id.term)
+    } else if peer_vote.leader_id.voted_for == own.leader_id.voted_for {
+        abstention(peer_vote.leader_id.term)
     } else {
-        theirs
+        peer_vote
     }
 }
 

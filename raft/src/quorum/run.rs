@@ -1,5 +1,10 @@
 //! One run of a voter: Raft and its background tasks, from opening the metadata log to closing it.
 //!
+//! The *lease* is the time after a majority's response in which no other leader can be elected
+//! (`lease`). A node's *standing* says whether it has joined a cluster (`formation`). The *standby*
+//! fetches metadata from other voters while this log gets none, and the *guard* refuses the
+//! requests that a rolled-back disk makes unsafe (`rollback_guard`).
+//!
 //! [`Run::start`] builds the parts and spawns each task under a supervisor. A task that fails or
 //! panics sets [`Leadership::failure`], and the node stops acting as controller. The states of a
 //! run are listed in `quorum`, whose handle outlives it.
@@ -358,6 +363,7 @@ async fn watch_leadership<Rt: AsyncRuntime>(
 ) -> Result<(), String> {
     let mut metrics = raft.metrics();
     drop(raft);
+    // The term in which this leader resigned for lack of a majority, and when. Only for logging.
     let mut waiting: Option<(u64, Rt::Instant)> = None;
     loop {
         let (mut now, basis) = {
@@ -372,6 +378,8 @@ async fn watch_leadership<Rt: AsyncRuntime>(
             LeaseBasis::Absent | LeaseBasis::SoleVoter => [at; 2],
         };
         let is_transferring = *transfer_term.borrow_and_update() == Some(now.term);
+        // `entitled` is false if this leader cannot be the controller at all. Otherwise it is
+        // active until the first of `ends`, and keeps its soft state until the second.
         let entitled = now.active && basis != LeaseBasis::Absent && !is_transferring;
         [now.active, now.is_controller] = ends.map(|end| entitled && (basis == LeaseBasis::SoleVoter || at < end));
         let before = leadership.borrow().clone();

@@ -1,5 +1,9 @@
 //! Serves the requests of other voters and of observers.
 //!
+//! The `guard` then compares the sender's *lineage* (an outline of its log) or *stamp* (the id of
+//! its last controller decision) with this log, to detect a disk rollback. A node's *standing* says
+//! whether it has joined a cluster, and whether as a voter (`formation`).
+//!
 //! openraft trusts its peers, so each request is validated first: it must address this node,
 //! directory and cluster, its entries must be consecutive, and its vote must be of the right kind.
 //! A request that fails a check is refused, and never reaches openraft.
@@ -162,9 +166,9 @@ impl<Rt: AsyncRuntime> Service<Rt> {
     }
 
     fn check_cluster(&self, envelope: &Envelope) -> Result<(), Refused> {
-        let mine = *self.peers.cluster_id.read();
-        if mine == ClusterId::NONE || mine != envelope.cluster_id {
-            return Err(Refused::Cluster(mine));
+        let own_cluster_id = *self.peers.cluster_id.read();
+        if own_cluster_id == ClusterId::NONE || own_cluster_id != envelope.cluster_id {
+            return Err(Refused::Cluster(own_cluster_id));
         }
         Ok(())
     }
@@ -284,6 +288,7 @@ impl<Rt: AsyncRuntime> Service<Rt> {
         Ok(Reply::Snapshot { vote: response.map_err(not_running)?.vote })
     }
 
+    /// Serves an observer the applied entries from index `from` on. Waits up to `wait` for one.
     async fn fetch(&self, observer: NodeId, stamp: Option<Stamp>, from: u64, wait: Duration) -> Result<Reply, Refused> {
         if let Standing::Joined(_) = self.formation.standing() {
             return Err(Refused::NotRunning("it is an observer, not a voter".into()));
@@ -296,9 +301,9 @@ impl<Rt: AsyncRuntime> Service<Rt> {
             }
         }
         let mut image = self.image.clone();
-        let there = async move { image.wait_for(|image| image.offset.0 >= next).await.map(|_| ()) };
+        let entry_applied = async move { image.wait_for(|image| image.offset.0 >= next).await.map(|_| ()) };
         // A timeout is not an error: the response is empty.
-        let _ = Rt::timeout(wait.min(WAIT_MAX), there).await;
+        let _ = Rt::timeout(wait.min(WAIT_MAX), entry_applied).await;
         let image = self.image.borrow().clone();
         if let Some(reply) = self.guard.check_observer(&image, stamp, from).await.map_err(not_running)? {
             return Ok(reply);

@@ -1,7 +1,7 @@
 //! Stores metadata snapshots in files or, for simulations, in memory.
 //!
-//! A snapshot is one blob: `"RKSN"`, a format byte, the sealed `SnapshotMetadata`, the image's
-//! bytes, and at the end their length (`u64`) and CRC-32C.
+//! A snapshot is one blob: `"RKSN"`, a format byte, the `SnapshotMetadata` with its own format byte
+//! and checksum (*sealed*), the image's bytes, and at the end their length (`u64`) and CRC-32C.
 //!
 //! # States of a snapshot
 //!
@@ -11,7 +11,7 @@
 //! | complete | `finish` (trailer, fsync) | the same |
 //! | current | `promote` (rename, fsync of the directory) | it stays |
 //!
-//! Promotion replaces the current snapshot atomically, so a crash leaves the old or the new one.
+//! `promote` replaces the current snapshot atomically, so a crash leaves the old or the new one.
 //! Opening the store removes leftover temporary files. The checksum is verified before promotion,
 //! and again at every start.
 
@@ -150,6 +150,7 @@ pub(crate) struct VerifiedSnapshot {
 impl VerifiedSnapshot {
     /// Reads the whole blob once.
     pub(crate) fn verify(blob: Arc<dyn SnapshotBlob>) -> io::Result<Self> {
+        // The magic bytes, the format (`u8`) and the length of the metadata (`u32`).
         let head = blob.read_at(0, MAGIC.len() + 5)?;
         if &head[..4] != MAGIC {
             return Err(invalid("wrong magic bytes"));

@@ -1,5 +1,9 @@
 //! Runs an observer on a controller node while its own Raft log receives no updates.
 //!
+//! An *observer* fetches the committed log from a voter, as a broker does. This node's stored
+//! *standing* is `Formed` while it is a voter, and `Joined` while it only knows its cluster.
+//! `settle` switches between the two.
+//!
 //! | this node | gets metadata from |
 //! |---|---|
 //! | votes, and leads or hears a leader | its own log |

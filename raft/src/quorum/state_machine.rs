@@ -10,8 +10,9 @@
 //!
 //! Another task builds snapshots from an immutable `Arc` of the image. The result is discarded if a
 //! newer snapshot was installed meanwhile. openraft's shutdown does not wait for the builder, so
-//! the end of a run closes its [`Snapshots`]. Otherwise a late builder could replace a newer
-//! snapshot of the next run, which may already have purged its log up to there.
+//! the end of a *run* (from opening the log to closing it) closes its [`Snapshots`]. Otherwise a
+//! late builder could replace a newer snapshot of the next run, which may already have purged its
+//! log up to there.
 
 use super::disk_failure::DiskFailure;
 use super::membership;

@@ -32,7 +32,7 @@ pub struct QuorumStatus {
     pub me: QuorumNodeId,
     /// The cluster, once it is known.
     pub cluster_id: Option<ClusterId>,
-    /// The progress of cluster formation.
+    /// The progress of the first voters' agreement to start the cluster.
     pub formation: FormationStatus,
     /// The leader and the voters.
     pub leadership: Leadership,

@@ -1,5 +1,8 @@
 //! The voters: as metadata, and how an operator changes them.
 //!
+//! A node's *standing* says whether it has joined a cluster (`Joined`), and whether as a voter
+//! (`Formed`).
+//!
 //! Raft stores its membership in its own log entries. The image, and so every broker, receives each
 //! as a `MetadataRecord::Voters` derived from that entry, so the two cannot disagree.
 //!
@@ -26,7 +29,7 @@
 use super::error::QuorumError;
 use super::feature_poll::{poll_node, poll_voters};
 use super::formation::{Report, Standing};
-use super::joint_consensus::{UNCONFIRMED, change_failed, finish, intended};
+use super::joint_consensus::{UNCONFIRMED, change_failed, finish, target_voters};
 use super::membership::{votes, without_vote};
 use super::network::fetch_report;
 use super::quorum::{CATCH_UP, MetadataQuorum, UNREACHABLE_AFTER};
@@ -42,7 +45,7 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
 /// How long a change may take to commit.
-const CONFIRM: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node with the controller role that is not a voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,7 +102,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
 
     /// Like [`Self::add_voter`], but fails unless the node id still votes when the change is made.
     pub async fn replace_voter(&self, new: QuorumNodeId, node: QuorumNode) -> Result<bool, QuorumError> {
-        let still_votes = |raft: &Raft<Rt>| match intended(raft).0.iter().any(|id| id.node_id == new.node_id) {
+        let still_votes = |raft: &Raft<Rt>| match target_voters(raft).0.iter().any(|id| id.node_id == new.node_id) {
             true => Ok(()),
             false => Err(QuorumError::Voters(format!("node {} was removed from the voters", new.node_id))),
         };
@@ -115,7 +118,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         precondition: impl Fn(&Raft<Rt>) -> Result<(), QuorumError>,
     ) -> Result<bool, QuorumError> {
         let raft = self.raft_of_active()?;
-        let (voters, is_settled) = intended(&raft);
+        let (voters, is_settled) = target_voters(&raft);
         let known = raft.metrics().borrow_watched().membership_config.get_node(&new).cloned();
         let has_moved = known.is_some_and(|known| known != node);
         let votes = voters.contains(&new) && is_settled;
@@ -135,7 +138,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             None => return Err(QuorumError::Voters(format!("no response from {new} at {}", node.address))),
         }
         self.check_features(new, &node).await?;
-        let one_at_a_time = self.begin(&raft).await?;
+        let one_at_a_time = self.begin_change(&raft).await?;
         precondition(&raft)?;
         if has_moved {
             let place = ChangeMembers::SetNodes([(new, node.clone())].into());
@@ -147,7 +150,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         let added = raft.add_learner(new, node.clone(), false).await.map_err(|error| change_failed(&error))?;
         drop(one_at_a_time); // other changes need not wait for the learner
         let caught_up = Rt::timeout(CATCH_UP, has_written(&raft, new, added.log_id.index)).await;
-        let _one_at_a_time = self.begin(&raft).await?;
+        let _one_at_a_time = self.begin_change(&raft).await?;
         match caught_up {
             Ok(caught_up) => caught_up?,
             Err(_) => {
@@ -160,7 +163,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
             forget_learners(&raft, |id| *id == new).await?;
             return Err(error);
         }
-        let (mut voters, _) = intended(&raft);
+        let (mut voters, _) = target_voters(&raft);
         voters.retain(|id| id.node_id != new.node_id);
         voters.insert(new);
         self.change_to(&raft, voters, Some(new)).await?;
@@ -179,8 +182,8 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         if !raft.metrics().borrow_watched().membership_config.nodes().any(|(id, _)| is_requested(id)) {
             return Ok(false);
         }
-        let _one_at_a_time = self.begin(&raft).await?;
-        let (mut voters, _) = intended(&raft);
+        let _one_at_a_time = self.begin_change(&raft).await?;
+        let (mut voters, _) = target_voters(&raft);
         voters.retain(|id| !is_requested(id));
         if voters.is_empty() {
             return Err(QuorumError::Voters(format!("node {} is the last voter", requested.node_id)));
@@ -200,7 +203,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         // The formation records set the first levels.
         let mut images = self.images();
         let formed = async move { images.wait_for(|image| image.cluster.formation().is_some()).await.is_ok() };
-        if !Rt::timeout(CONFIRM, formed).await.unwrap_or(false) {
+        if !Rt::timeout(COMMIT_TIMEOUT, formed).await.unwrap_or(false) {
             return Err(QuorumError::Voters("the cluster is not formed yet".into()));
         }
         let Some(supported) = poll_node::<Rt>(&self.run().service.peers, id, node).await else {
@@ -215,9 +218,9 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
     }
 
     /// Takes the lock on voter changes, and completes any unfinished change.
-    async fn begin(&self, raft: &Raft<Rt>) -> Result<OwnedMutexGuard<()>, QuorumError> {
+    async fn begin_change(&self, raft: &Raft<Rt>) -> Result<OwnedMutexGuard<()>, QuorumError> {
         let guard = self.run().voter_change_lock.clone().lock_owned().await;
-        match Rt::timeout(CONFIRM, finish(raft)).await {
+        match Rt::timeout(COMMIT_TIMEOUT, finish(raft)).await {
             Ok(finished) => finished.map(|()| guard),
             Err(_) => Err(QuorumError::Voters(UNCONFIRMED.into())),
         }
@@ -232,7 +235,7 @@ impl<Rt: AsyncRuntime> MetadataQuorum<Rt> {
         self.check_majority(raft, &voters, new)?;
         let names: Vec<String> = voters.iter().map(ToString::to_string).collect();
         let change = raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false);
-        match Rt::timeout(CONFIRM, change).await {
+        match Rt::timeout(COMMIT_TIMEOUT, change).await {
             Ok(changed) => changed.map(|_| ()).map_err(|error| change_failed(&error))?,
             Err(_) => return Err(QuorumError::Voters(UNCONFIRMED.into())),
         }

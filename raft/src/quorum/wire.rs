@@ -1,5 +1,9 @@
 //! The messages between voters and observers: an envelope, requests and replies.
 //!
+//! *Formation* is how the first voters agree to start a cluster. A *stamp* identifies one
+//! controller decision, and with it the whole log before it. Any request can fail with [`Refused`];
+//! a [`ProposalRefusal`] is a node's "no" to the proposed first voters.
+//!
 //! ```text
 //! request := version:u8  cluster:16  target:20  sender:20  kind:u8  body  [lineage]
 //! reply   := version:u8  kind:u8  body
@@ -11,11 +15,12 @@
 //! that node id may serve (formation, observers) leave the directory id zero.
 //!
 //! Only a node whose log has reached `metadata.version` 7 appends its [`Lineage`] (an outline of
-//! its log, which reveals a fork after a disk rollback) to Raft requests, or sends request kinds 10
-//! and 11. Reply kinds 11 to 13 respond only to such requests.
+//! its log, which reveals a fork after a disk rollback) to Raft requests, or sends `Poll` and
+//! `FetchAfter`. The replies `Polled`, `LineageNeeded` and `Forked` respond only to such requests,
+//! so an earlier release never receives them.
 
 use super::codec::{DecodeError, Encode, Reader};
-use super::formation::{FirstVoters, Refusal, Report};
+use super::formation::{FirstVoters, ProposalRefusal, Report};
 use super::lineage::Lineage;
 use super::restart_poll::VoterPosition;
 use super::types::{LogEntry, LogIndexId, QuorumNode, VoteValue};
@@ -79,7 +84,7 @@ pub(crate) enum Reply {
     Transfer(Result<(), String>),
     /// The node's formation state, and the voters that it knows.
     Report(Report, Vec<(QuorumNodeId, QuorumNode)>),
-    Proposal(Result<(), Refusal>),
+    Proposal(Result<(), ProposalRefusal>),
     /// Committed entries: log index and records, which are empty for entries of Raft's own.
     Fetched {
         entries: Vec<(u64, Bytes)>,
@@ -315,18 +320,18 @@ impl Encode for () {
     }
 }
 
-impl Encode for Refusal {
+impl Encode for ProposalRefusal {
     fn encode(&self, out: &mut BytesMut) {
         match self {
-            Refusal::Keeps(what) => {
+            ProposalRefusal::AlreadyStores(what) => {
                 out.put_u8(1);
                 what.encode(out);
             }
-            Refusal::NotNamed(id) => {
+            ProposalRefusal::NotIncluded(id) => {
                 out.put_u8(2);
                 id.encode(out);
             }
-            Refusal::OtherList(list) => {
+            ProposalRefusal::DifferentVoters(list) => {
                 out.put_u8(3);
                 list.encode(out);
             }
@@ -334,9 +339,9 @@ impl Encode for Refusal {
     }
     fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(match reader.u8("refusal")? {
-            1 => Refusal::Keeps(String::decode(reader)?),
-            2 => Refusal::NotNamed(QuorumNodeId::decode(reader)?),
-            3 => Refusal::OtherList(String::decode(reader)?),
+            1 => ProposalRefusal::AlreadyStores(String::decode(reader)?),
+            2 => ProposalRefusal::NotIncluded(QuorumNodeId::decode(reader)?),
+            3 => ProposalRefusal::DifferentVoters(String::decode(reader)?),
             value => return Err(DecodeError::Invalid { what: "refusal", value: value.into() }),
         })
     }

@@ -50,16 +50,17 @@ pub(crate) fn any_register_broker() -> impl Strategy<Value = RegisterBroker> {
         directories(),
     )
         .prop_map(
-            |((id, epoch, incarnation, previous, is_controller), listeners, addresses, features, directories)| {
+            |((id, epoch, incarnation, previous, is_controller), listeners, location, features, directories)| {
+                let (peer_address, gossip_address, rack) = location;
                 RegisterBroker {
                     id,
                     epoch: BrokerEpoch(epoch),
                     incarnation: IncarnationId(incarnation),
                     previous_epoch: BrokerEpoch(previous),
                     listeners,
-                    peer_address: addresses.0,
-                    gossip_address: addresses.1,
-                    rack: addresses.2,
+                    peer_address,
+                    gossip_address,
+                    rack,
                     features,
                     directories,
                     is_controller,
@@ -73,18 +74,21 @@ fn registration() -> impl Strategy<Value = PartitionRegistration> {
         (nodes(), directory_ids(), nodes(), nodes(), nodes()),
         (recovery(), node(), any::<i32>(), any::<i32>(), nodes(), nodes()),
     )
-        .prop_map(|((replicas, directories, isr, elr, last_known_elr), rest)| PartitionRegistration {
-            replicas,
-            directories,
-            isr,
-            elr,
-            last_known_elr,
-            recovery_state: rest.0,
-            leader: rest.1,
-            leader_epoch: LeaderEpoch(rest.2),
-            partition_epoch: PartitionEpoch(rest.3),
-            adding: rest.4,
-            removing: rest.5,
+        .prop_map(|((replicas, directories, isr, elr, last_known_elr), rest)| {
+            let (recovery_state, leader, leader_epoch, partition_epoch, adding, removing) = rest;
+            PartitionRegistration {
+                replicas,
+                directories,
+                isr,
+                elr,
+                last_known_elr,
+                recovery_state,
+                leader,
+                leader_epoch: LeaderEpoch(leader_epoch),
+                partition_epoch: PartitionEpoch(partition_epoch),
+                adding,
+                removing,
+            }
         })
 }
 
@@ -95,24 +99,29 @@ fn change() -> impl Strategy<Value = PartitionChange> {
         (of_nodes(), of_nodes(), of_nodes(), prop::option::of(recovery())),
         (of_nodes(), prop::option::of(directory_ids()), of_nodes(), of_nodes()),
     )
-        .prop_map(|((topic, partition, epoch, leader, leader_epoch), a, b)| PartitionChange {
-            topic_id: TopicId(topic),
-            partition,
-            partition_epoch: PartitionEpoch(epoch),
-            leader,
-            leader_epoch: leader_epoch.map(LeaderEpoch),
-            isr: a.0,
-            elr: a.1,
-            last_known_elr: a.2,
-            recovery_state: a.3,
-            replicas: b.0,
-            directories: b.1,
-            adding: b.2,
-            removing: b.3,
+        .prop_map(|((topic, partition, epoch, leader, leader_epoch), in_sync, assignment)| {
+            let (isr, elr, last_known_elr, recovery_state) = in_sync;
+            let (replicas, directories, adding, removing) = assignment;
+            PartitionChange {
+                topic_id: TopicId(topic),
+                partition,
+                partition_epoch: PartitionEpoch(epoch),
+                leader,
+                leader_epoch: leader_epoch.map(LeaderEpoch),
+                isr,
+                elr,
+                last_known_elr,
+                recovery_state,
+                replicas,
+                directories,
+                adding,
+                removing,
+            }
         })
 }
 
 fn acl() -> impl Strategy<Value = AccessControlEntry> {
+    // The ranges are Kafka's ids of resource types, pattern types, operations and permissions.
     (uuid(), 2u8..8, text(), 3u8..5, text(), text(), (2u8..16, 2u8..4)).prop_map(
         |(id, resource_type, resource_name, pattern_type, principal, host, (operation, permission))| {
             AccessControlEntry {

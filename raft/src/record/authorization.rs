@@ -83,7 +83,7 @@ impl AuthorizerSettings {
 pub struct DeadLetterOwner {
     /// `User:NAME`.
     pub principal: String,
-    /// Its IP address; empty while the owner is suspended.
+    /// Its IP address; empty while the owner is [suspended](Self::is_suspended).
     pub host: String,
     /// The groups that its bearer token claimed (`metadata.version` 8). They have their own
     /// encoding, which follows that of the other fields.

@@ -1,4 +1,5 @@
-//! The primitives of the record and snapshot formats.
+//! The primitives of the record and snapshot formats. Integers above one byte are varints (LEB128),
+//! and signed ones are zigzag-encoded first.
 //!
 //! The decoder reads from a slice in memory, and does not trust lengths: a list or string cannot
 //! claim more than the remaining bytes.
@@ -175,8 +176,7 @@ impl<'a> Decoder<'a> {
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
-                // One value, one encoding: a padded number would make two byte strings of one
-                // record.
+                // Refuse trailing zero bytes, so that each record has exactly one encoding.
                 return if byte == 0 && shift > 0 { Err(RecordError::BadNumber) } else { Ok(value) };
             }
         }
@@ -242,6 +242,8 @@ impl<'a> Decoder<'a> {
         }
         Ok(list)
     }
+    /// Reads the one-byte id of an enum variant. `what` names the enum in the error for an unknown
+    /// id.
     pub(crate) fn known<T>(
         &mut self,
         what: &'static str,

@@ -1,4 +1,5 @@
-//! Records to bytes and back: one frame each, all records of a decision in one entry.
+//! Records to bytes and back: a Raft entry is a list of *frames*, each with one record's type,
+//! version and fields. The parent module has the layout.
 
 use super::broker::{decode_directories, encode_directories};
 use super::{
@@ -14,6 +15,8 @@ use bytes::Bytes;
 
 /// The first byte of every entry.
 const ENTRY_FORMAT: u8 = 1;
+/// The only version of every record type.
+const RECORD_VERSION: u64 = 0;
 
 mod kind {
     pub(super) const FORMATION: u64 = 1;
@@ -99,25 +102,25 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<MetadataRecord>, RecordError> 
     }
 }
 
-/// The term id that a log entry introduces, found without decoding its other records. `None` also
-/// for a malformed entry, which replay reports.
+/// The random id of a controller's term, if this log entry introduces one, found without decoding
+/// its other records. `None` also for a malformed entry, which replay reports.
 pub(crate) fn term_started(entry: &[u8]) -> Option<TermId> {
     let mut input = Decoder::new(entry);
     let _format = input.u8().ok()?;
     for _ in 0..input.count(1).ok()? {
         let mut frame = Decoder::new(input.slice().ok()?);
-        if (frame.u64().ok()?, frame.u64().ok()?) == (kind::TERM_STARTED, 0) {
+        if (frame.u64().ok()?, frame.u64().ok()?) == (kind::TERM_STARTED, RECORD_VERSION) {
             return frame.u64().ok().map(TermId);
         }
     }
     None
 }
 
-/// Writes one record with its type and version. Every type has only version 0.
+/// Writes one record with its type and version.
 fn encode_frame(record: &MetadataRecord, out: &mut Encoder) {
     let header = |out: &mut Encoder, kind: u64| {
         out.u64(kind);
-        out.u64(0);
+        out.u64(RECORD_VERSION);
     };
     let broker = |out: &mut Encoder, id: &NodeId, epoch: &BrokerEpoch| {
         out.i32(id.0);
@@ -291,7 +294,7 @@ fn decode_frame(frame: &[u8]) -> Result<MetadataRecord, RecordError> {
     let input = &mut input;
     let kind = input.u64()?;
     let version = input.u64()?;
-    if (kind::FORMATION..=kind::LAST).contains(&kind) && version != 0 {
+    if (kind::FORMATION..=kind::LAST).contains(&kind) && version != RECORD_VERSION {
         return Err(RecordError::UnknownVersion { kind, version });
     }
     let record = decode_fields(kind, input)?;

@@ -2,7 +2,8 @@
 //!
 //! The log carries facts, never commands: a record says what *is* from now on (this broker holds
 //! that epoch, this partition has that ISR), so that two versions of the code can never diverge on
-//! replay. One Raft entry is one decision and holds all its records ([`encode_records`]).
+//! replay. A Raft entry ([`encode_records`]) holds the records of one or more *decisions*, the
+//! operations of the controller.
 //!
 //! This module only encodes and decodes. It makes no decisions, and uses no defaults or clock.
 //!

@@ -280,21 +280,21 @@ impl PartitionChange {
             return Err(RecordError::UnknownValue { what: "partition change flags", value: flags });
         }
         let mut bit = 0;
-        let mut next = || {
+        let mut has_next_field = || {
             bit += 1;
             flags & (1 << (bit - 1)) != 0
         };
-        change.leader = next().then(|| input.i32().map(NodeId)).transpose()?;
-        change.leader_epoch = next().then(|| input.i32().map(LeaderEpoch)).transpose()?;
-        change.isr = next().then(|| decode_nodes(input)).transpose()?;
-        change.elr = next().then(|| decode_nodes(input)).transpose()?;
-        change.last_known_elr = next().then(|| decode_nodes(input)).transpose()?;
+        change.leader = has_next_field().then(|| input.i32().map(NodeId)).transpose()?;
+        change.leader_epoch = has_next_field().then(|| input.i32().map(LeaderEpoch)).transpose()?;
+        change.isr = has_next_field().then(|| decode_nodes(input)).transpose()?;
+        change.elr = has_next_field().then(|| decode_nodes(input)).transpose()?;
+        change.last_known_elr = has_next_field().then(|| decode_nodes(input)).transpose()?;
         change.recovery_state =
-            next().then(|| input.known("recovery state", LeaderRecoveryState::from_id)).transpose()?;
-        change.replicas = next().then(|| decode_nodes(input)).transpose()?;
-        change.directories = next().then(|| decode_directories(input)).transpose()?;
-        change.adding = next().then(|| decode_nodes(input)).transpose()?;
-        change.removing = next().then(|| decode_nodes(input)).transpose()?;
+            has_next_field().then(|| input.known("recovery state", LeaderRecoveryState::from_id)).transpose()?;
+        change.replicas = has_next_field().then(|| decode_nodes(input)).transpose()?;
+        change.directories = has_next_field().then(|| decode_directories(input)).transpose()?;
+        change.adding = has_next_field().then(|| decode_nodes(input)).transpose()?;
+        change.removing = has_next_field().then(|| decode_nodes(input)).transpose()?;
         Ok(change)
     }
 }

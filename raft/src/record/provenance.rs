@@ -1,4 +1,4 @@
-//! The controller, time and cause of a decision.
+//! The controller, time and cause of a *decision*: the metadata records of one operation.
 //!
 //! A [`Provenance`] applies to the records after it, up to the next one or the end of the entry.
 //! Its fields feed only the event log ([`crate::image::EventsImage`]), which no decision reads. Its
@@ -351,6 +351,8 @@ impl Cause {
                 disk: input.known("disk report", DiskReport::from_id)?,
             },
             12 => Self::DisksImpaired,
+            // `IsrProposed`, or a later cause that is stored as a negative leader id (see
+            // `encode`).
             13 => match input.i32()? {
                 id @ -21..=-16 => Self::BalancerMove(MoveReason::ALL[(-16 - id) as usize]),
                 -2 => Self::PlanApplied,

@@ -66,6 +66,7 @@ pub fn separate(slices: &mut [Bytes]) {
 /// Empties the slices and returns a buffer for each, or leaves them as they are.
 fn take_all(slices: &mut [Bytes]) -> Option<Vec<Buffer>> {
     let address = slices.first()?.as_ptr().addr();
+    // The shared buffer that contains the first slice.
     let listed = SHARED.lock().range(..=address).next_back().filter(|(_, (end, _))| address < *end)?.1.1.upgrade()?;
     let whole = listed.0.range.clone();
     let mut end = whole.start;

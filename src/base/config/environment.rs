@@ -24,30 +24,34 @@ impl Settings {
 /// written for `log.level`.
 pub(super) fn kafka_config_name(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
-    if images::reads(variable) || [CREATE_TOPICS, CREATE_TOPICS_SEPARATOR].contains(&variable) {
+    if images::is_image_variable(variable) || [CREATE_TOPICS, CREATE_TOPICS_SEPARATOR].contains(&variable) {
         return None;
     }
     let mut name = config_name(rest);
     if variable.starts_with("KAFKA_CFG_") {
-        // Bitnami's image has no `__`, but knows these two listener names. `SASL_SSL_CLIENT_AUTH`
-        // still belongs to a listener named SASL.
+        // Bitnami's image has no `__` for an underscore, but knows the listener names SASL_SSL and
+        // SASL_PLAINTEXT. Join those words, unless only the split name is a listener's setting:
+        // `SASL_SSL_CLIENT_AUTH` is `ssl.client.auth` of a listener named SASL.
         let joined = name.replacen("sasl.ssl.", "sasl_ssl.", 1).replacen("sasl.plaintext.", "sasl_plaintext.", 1);
-        if scope::overridden(&joined).is_some() || scope::overridden(&name).is_none() {
+        if scope::unprefixed_setting(&joined).is_some() || scope::unprefixed_setting(&name).is_none() {
             name = joined;
         }
     }
     if config_def::definition(ConfigResourceType::Broker, &name).is_some()
-        || security::is_conditional(&name)
+        || security::needs_secured_clients(&name)
         || name.starts_with("listener.name.")
     {
         return Some(name);
     }
-    let is_other = rest.split('_').any(|word| OTHER_PURPOSES.contains(&word)) || definitions::find(&name).is_some();
-    (!is_other).then_some(name)
+    let has_other_purpose =
+        rest.split('_').any(|word| OTHER_PURPOSES.contains(&word)) || definitions::find(&name).is_some();
+    (!has_other_purpose).then_some(name)
 }
 
-/// The restriction among Rookery's own settings that a `KAFKA_*` variable tries to set.
-pub(super) fn own_restriction(variable: &str) -> Option<String> {
+/// The *restriction* that a `KAFKA_*` variable tries to set: a setting such as `cluster.secret`,
+/// without which the node is less protected. Rookery's own settings have no such variable, so the
+/// node must refuse it rather than start unprotected.
+pub(super) fn attempted_restriction(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix("KAFKA_CFG_").or_else(|| variable.strip_prefix("KAFKA_"))?;
     Some(config_name(rest)).filter(|name| unenforced::is_restriction(name))
 }

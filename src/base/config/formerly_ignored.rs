@@ -23,8 +23,9 @@ const PREFIXES: &[&str] = &[
 
 /// Whether the default replaces an unusable value of this setting.
 pub(super) fn falls_back(s: &Settings, name: &str) -> bool {
+    // `Effect::Does` marks a setting that has an effect here.
     let Some(def) = definitions::find(name).filter(|def| matches!(def.effect, Effect::Does(_))) else { return false };
-    if security::is_conditional(name) || name.contains("quota.window.") {
+    if security::needs_secured_clients(name) || name.contains("quota.window.") {
         return !s.secures_clients() && matches!(def.kind, ConfigType::Int(..) | ConfigType::Long(..));
     }
     PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && topic_config_of_broker_config(name).is_none()

@@ -35,6 +35,8 @@ impl Settings {
         let enabled = enabled_mechanisms(self);
         let mut users = Vec::new();
         for mechanism in SCRAM.into_iter().filter(|mechanism| enabled.iter().any(|name| name == mechanism)) {
+            // In rising order of precedence, which is why the inter-broker mechanism is checked
+            // twice.
             let mut logins = Vec::new();
             if self.text(BROKER_MECHANISM) == mechanism {
                 logins.extend(broker_login_of_module(self, mechanism));

@@ -34,7 +34,7 @@ const BITNAMI: &[&str] =
     &[CLIENT_AUTH, MOUNTED, PASSWORD, STORE_TYPE, TRUSTSTORE, USERS, PASSWORDS, BROKER_USER, BROKER_PASSWORD];
 
 /// Whether this module reads the variable, which therefore names no setting.
-pub(super) fn reads(variable: &str) -> bool {
+pub(super) fn is_image_variable(variable: &str) -> bool {
     APACHE.iter().any(|(name, _)| *name == variable)
         || is_bitnami_variable(variable)
         || [CONTROLLER_USER, CONTROLLER_PASSWORD].contains(&variable.trim_end_matches("_FILE"))
@@ -116,7 +116,8 @@ pub(super) fn check_unused(s: &mut Settings) -> Result<(), ConfigError> {
             }
         }
     }
-    let names = s.variables.keys().map(String::as_str).filter(|name| reads(name)).collect::<Vec<_>>().join(", ");
+    let names =
+        s.variables.keys().map(String::as_str).filter(|name| is_image_variable(name)).collect::<Vec<_>>().join(", ");
     if !names.is_empty() && !s.secures_clients() {
         s.warn(format!("no listener is secured, so these variables have no effect: {names}"));
     }

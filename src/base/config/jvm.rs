@@ -161,6 +161,7 @@ impl JvmProperties {
     fn check_list(&self, list: &str, item: &str, what: &str) -> Result<(), String> {
         let name = format!("org.apache.kafka.{list}");
         let is_listed = self.get(&name).map(|items| items.split(',').any(|listed| listed.trim() == item));
+        // Fails if a deny list has the item, or an allow list lacks it.
         if is_listed == Some(list.starts_with("disallowed")) {
             return Err(format!("{} does not allow {what}", self.describe(&name)));
         }

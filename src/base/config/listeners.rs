@@ -88,17 +88,17 @@ pub fn listeners(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
         security::protocol(settings, &listener.name)?;
     }
     let advertised = parse_list(settings, ADVERTISED)?;
-    let is_meta_address = |address: &HostPort| address.is_wildcard() && !address.host.is_empty();
+    let is_explicit_wildcard = |address: &HostPort| address.is_wildcard() && !address.host.is_empty();
     for (name, address) in advertised.iter().filter(|(name, _)| is_for_clients(name)) {
         if !result.iter().any(|listener| listener.name == *name) {
             return Err(settings.invalid(ADVERTISED, format!("only names from `listeners`, which has no {name}")));
         }
-        if is_meta_address(address) {
+        if is_explicit_wildcard(address) {
             return Err(settings.invalid(ADVERTISED, "an address that clients can reach, not a wildcard address"));
         }
     }
     for (name, bind) in parse_list(settings, LISTENERS)? {
-        if advertised.is_empty() && is_for_clients(&name) && is_meta_address(&bind) {
+        if advertised.is_empty() && is_for_clients(&name) && is_explicit_wildcard(&bind) {
             return Err(ConfigError::Conflict(format!(
                 "listener {name} binds to every interface ({bind}): set {ADVERTISED} to the address that clients use"
             )));

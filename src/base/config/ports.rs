@@ -10,6 +10,7 @@ pub(super) fn collide(left: &HostPort, right: &HostPort) -> bool {
     if left.port != right.port || left.port == 0 {
         return false;
     }
+    // A wildcard covers every address of its family, and IPv6's covers IPv4 too.
     let covers = |wide: Option<IpAddr>, other: Option<IpAddr>| {
         wide.is_some_and(|wide| {
             let is_in_family = wide.is_ipv6() || other.is_none_or(|other| other.is_ipv4());

@@ -13,12 +13,12 @@ pub(super) fn resolve(s: &mut Settings, skipped: &[&str]) -> Result<(), ConfigEr
     let used = definitions::all()
         .filter(|def| matches!(def.effect, Effect::Does(_)) || topic_config_of_broker_config(def.name).is_some());
     let names = used.map(|def| def.name).filter(|name| !skipped.contains(name));
-    let (conditional, always): (Vec<_>, Vec<_>) = names.partition(|name| security::is_conditional(name));
+    let (if_secured, always): (Vec<_>, Vec<_>) = names.partition(|name| security::needs_secured_clients(name));
     resolve_named(s, &always)?;
     if s.secures_clients() {
         images::apply(s)?;
         renewable::keep_references(s);
-        resolve_named(s, &conditional)?;
+        resolve_named(s, &if_secured)?;
         resolve_scoped(s)?;
     }
     Ok(())
@@ -29,7 +29,7 @@ fn resolve_named(s: &mut Settings, names: &[&str]) -> Result<(), ConfigError> {
         if s.text(name).contains("${") {
             s.provided.insert((*name).to_owned());
         }
-        match substitute(s, s.text(name), security::is_conditional(name)) {
+        match substitute(s, s.text(name), security::needs_secured_clients(name)) {
             Ok(resolved) => s.replace(name, &resolved),
             Err(why) if formerly_ignored::falls_back(s, name) => {
                 formerly_ignored::use_default(s, name, &format!("a reference that does not resolve ({why})"));

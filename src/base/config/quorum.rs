@@ -45,6 +45,8 @@ impl QuorumSettings {
         }
         let controller = if is_controller { listeners::controller(s)? } else { None };
         let is_example = is_controller && me == NodeId(1) && is_example_server(s, &servers, controller.as_ref());
+        // A node that joins a quorum with Kafka's `listeners` and has no other peer address takes
+        // the host of its inter-broker listener.
         let joins = names_quorum && !is_example && s.is_from_kafka("listeners");
         let fallback = clients.first().filter(|_| joins);
         let (mut peer_bind, mut peer_advertised) =
@@ -73,6 +75,7 @@ impl QuorumSettings {
             check_standalone(s, is_controller)?;
         }
         let names_itself = matches!(&servers[..], [only] if quorum.is_own(only, controller.as_ref(), clients));
+        // The settings name no other node, so this one is the only voter.
         if is_controller && (!names_quorum || names_itself || is_example) {
             if !names_itself && (is_example || s.is_from_kafka("node.id")) {
                 s.warn(format!("{VOTERS} is not set: on an empty data directory, this node forms a cluster alone"));

@@ -114,6 +114,7 @@ impl RemoteSettings {
         };
         let text = text.map_err(|reason| ConfigError::Conflict(format!("cannot read {name}: {reason}")))?;
         let words = text.expose().split(|c: char| c == ',' || c.is_whitespace());
+        // `next` and `previous` label the keys in a file that is being rotated.
         let keys: Vec<Secret> =
             words.filter(|word| !matches!(*word, "" | "next" | "previous")).map(Secret::from).collect();
         if keys.is_empty() || keys.iter().any(|key| key.expose().len() < KEY_CHARACTERS_MIN) {

@@ -1,10 +1,12 @@
-//! The `ssl.*` settings of a listener, with their provider references resolved again on each read.
-//! Keys and certificates that a provider takes from files can thus be renewed like a keystore.
+//! The `ssl.*` settings of a listener, with their config provider references (`${provider:key}`)
+//! resolved again on each read. Keys and certificates that a provider takes from files can thus be
+//! renewed like a keystore.
 
 use super::{Scope, Secret, Settings, definitions, providers};
 use rookery_raft::image::config_def::{ConfigDef, Effect};
 use std::collections::BTreeMap;
 
+/// Whether this is an `ssl.*` setting that has an effect here.
 fn is_renewable(definition: &ConfigDef) -> bool {
     definition.name.starts_with("ssl.") && matches!(definition.effect, Effect::Does(_))
 }

@@ -41,8 +41,9 @@ impl ScopedValue {
     }
 }
 
-/// The setting that a prefixed `key` overrides. Listener names may contain dots.
-pub(super) fn overridden(key: &str) -> Option<&'static ConfigDef> {
+/// The setting that a prefixed `key` overrides, such as `ssl.client.auth` for
+/// `listener.name.internal.ssl.client.auth`. Listener names may contain dots.
+pub(super) fn unprefixed_setting(key: &str) -> Option<&'static ConfigDef> {
     let rest = key.strip_prefix(LISTENER_PREFIX).or_else(|| key.starts_with(HTTP_PREFIX).then_some(key))?;
     let suffixes = rest.match_indices('.').map(|(at, _)| &rest[at + 1..]);
     suffixes.filter(|name| PER_LISTENER.iter().any(|start| name.starts_with(start))).find_map(definitions::find)

@@ -19,7 +19,7 @@ const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const PEER_SECURITY: &str = "peer.security";
 
 /// The beginnings of Kafka's names that matter only on a node that uses security.
-const CONDITIONAL: &[&str] = &[
+const SECURITY_PREFIXES: &[&str] = &[
     "allow.everyone.if.no.acl.found",
     "connection.failed.authentication.delay.ms",
     "connections.max.reauth.ms",
@@ -129,8 +129,8 @@ impl Settings {
 }
 
 /// Whether a node ignores this setting unless it [secures clients](Settings::secures_clients).
-pub(super) fn is_conditional(name: &str) -> bool {
-    CONDITIONAL.iter().any(|start| name.starts_with(start))
+pub(super) fn needs_secured_clients(name: &str) -> bool {
+    SECURITY_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
 /// Checks every listener that this node opens or that Kafka would connect to, adds the login

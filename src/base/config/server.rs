@@ -392,7 +392,7 @@ fn resolve_references(s: &mut Settings) -> Result<(), ConfigError> {
 fn check_decoded(s: &Settings) -> Result<(), ConfigError> {
     let secures_clients = s.secures_clients();
     let effective = definitions::all().filter(|def| matches!(def.effect, Effect::Does(_)));
-    let mut used = effective.filter(|def| secures_clients || !security::is_conditional(def.name));
+    let mut used = effective.filter(|def| secures_clients || !security::needs_secured_clients(def.name));
     match used.find(|def| s.text(def.name).contains(char::REPLACEMENT_CHARACTER)) {
         Some(def) => Err(s.invalid(def.name, "UTF-8 text, and four hexadecimal digits after `\\u`")),
         None => Ok(()),
@@ -490,6 +490,7 @@ fn timing(s: &Settings) -> Result<Timing, ConfigError> {
 
 fn limits(s: &Settings, memory: MemoryShares) -> Result<Limits, ConfigError> {
     let request_bytes: usize = s.number("socket.request.max.bytes")?;
+    // With the default share, one request may take at most half of it.
     let request_bytes = match s.source("queued.max.request.bytes") {
         Source::Default => memory.requests.div_ceil(2).min(request_bytes),
         _ => request_bytes,

@@ -96,7 +96,7 @@ impl Settings {
                 self.provider_options.insert(name.to_owned(), value.trim().to_owned());
                 return Ok(());
             }
-            if let Some(definition) = scope::overridden(name) {
+            if let Some(definition) = scope::unprefixed_setting(name) {
                 self.scoped.insert(name.to_lowercase(), ScopedValue::new(definition, &value, source));
                 return Ok(());
             }
@@ -206,7 +206,7 @@ impl Settings {
         for (key, def) in plain.map(|def| (def.name, def)).chain(scoped.filter(|(key, def)| *key != def.name)) {
             let why = match def.effect {
                 Effect::Nothing(why) => why,
-                _ if security::is_conditional(def.name) && !self.secures_clients() => "no listener is secured",
+                _ if security::needs_secured_clients(def.name) && !self.secures_clients() => "no listener is secured",
                 _ => continue,
             };
             by_reason.entry(why).or_default().push(key);
@@ -286,7 +286,7 @@ impl Settings {
                 self.set_from_kafka(&name, value, Source::Environment(variable));
                 continue;
             }
-            if let Some(name) = environment::own_restriction(&variable) {
+            if let Some(name) = environment::attempted_restriction(&variable) {
                 self.ignore(&name, &value, Source::Environment(variable.clone()));
             }
             if !variable.starts_with("ROOKERY_") {
@@ -297,7 +297,7 @@ impl Settings {
                 None => {
                     let name = environment::config_name(&variable["ROOKERY_".len()..]);
                     let source = Source::Environment(variable.clone());
-                    if scope::overridden(&name).is_none() || self.set(&name, &*value, source.clone()).is_err() {
+                    if scope::unprefixed_setting(&name).is_none() || self.set(&name, &*value, source.clone()).is_err() {
                         self.ignore(&name, &value, source);
                         unrecognized.push(variable);
                     }

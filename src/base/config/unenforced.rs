@@ -1,4 +1,5 @@
-//! Refuses settings that ask for a protection that this node would not enforce.
+//! Refuses settings that ask for a protection that this node would not enforce. A *restriction* is
+//! a setting without which a node still starts, but admits more.
 //!
 //! | kind | example |
 //! |---|---|
@@ -231,7 +232,7 @@ fn unknown_restriction(s: &Settings, key: &str, value: &str) -> Option<String> {
         let full = format!("{prefix}{meant}");
         if s.value_of(&full).is_some_and(|set| set.eq_ignore_ascii_case(value.trim())) || !is_missing(meant) {
             None
-        } else if at > 0 && scope::overridden(&full).is_none() {
+        } else if at > 0 && scope::unprefixed_setting(&full).is_none() {
             Some(format!("{meant} does not take this prefix"))
         } else if full == key {
             Some(format!("the name is {full}, or {}", variable_of(&full)))

@@ -1,8 +1,9 @@
 //! [`Finding`]: something on one node that needs an operator.
 //!
 //! A finding has a [`Code`], and the code's row in the catalogue gives its severity and its remedy.
-//! Health, `why`, `doctor`, the console, the metric `rookery_findings` and the troubleshooting page
-//! all read findings, so a component that reports one knows none of them.
+//! The health check, the commands `rookery why` and `rookery doctor`, the console, the metric
+//! `rookery_findings` and the troubleshooting page all read findings, so a component that reports
+//! one knows none of them.
 //!
 //! | the problem is | report it by | it ends |
 //! |---|---|---|

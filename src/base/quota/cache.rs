@@ -14,6 +14,7 @@ pub struct QuotaCache(Mutex<Option<Arc<ClientBuckets>>>);
 
 /// The buckets that a connection's requests are charged to.
 pub struct ClientBuckets {
+    /// The version of the quotas for which the buckets were looked up.
     generation: u64,
     user: Box<str>,
     client_id: Box<str>,

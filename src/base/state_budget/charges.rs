@@ -1,4 +1,4 @@
-//! Estimates how much state each principal holds.
+//! Estimates how much of the broker's producer and transaction state each principal holds.
 //!
 //! Stored state does not record its principal. So a principal is charged for the new ids that this
 //! broker admits, and all charges shrink in proportion when state is released.

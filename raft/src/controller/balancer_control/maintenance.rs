@@ -60,6 +60,8 @@ impl StopCheck {
         let others = brokers_in_maintenance(image).filter(|_| !mutation!(StopCheckIgnoresMaintenance));
         let stopping: BTreeSet<NodeId> = others.chain([broker]).collect();
 
+        // A voter that is not registered as a broker is a dedicated controller, and counts as
+        // running.
         let remains = |id: &NodeId| {
             !stopping.contains(id)
                 && !lagging_voters.contains(id)

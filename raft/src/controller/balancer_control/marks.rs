@@ -69,6 +69,7 @@ impl MoveMark {
             _ if reason != MoveReason::Repair => true,
             MarkState::Queued => false,
             MarkState::Overridden => {
+                // The repair would have removed this replica, and the partition still has it.
                 let was_kept = |replica| !self.to.contains(replica) && partition.replicas.contains(replica);
                 self.reason == MoveReason::Repair && self.from.iter().any(was_kept)
             }

@@ -80,6 +80,8 @@ impl PartitionControl<'_> {
         let is_down = |id: &NodeId| {
             image.cluster.broker(*id).is_none_or(|broker| self.cluster.fitness(image, broker) == Fitness::Inactive)
         };
+        // A move may replace a running reassignment in one case: an operator's target has brokers
+        // that are down, and the move replaces only those.
         let repairs_target = || {
             mark.reason == MoveReason::Repair
                 && running_move(image, id).is_none()

@@ -151,12 +151,13 @@ impl ClusterControl {
                     && self.suitability(&image, partition, *r) >= Suitability::LastResort
             });
             for id in partition.isr.iter().copied().filter(|id| must_leave_isr(self.disk(*id))) {
-                let other = |r: &NodeId| {
+                // Another ISR member can take over if it accepts appends, or already leads.
+                let can_take_over = |r: &NodeId| {
                     let suits = self.suitability(&image, partition, *r);
                     *r != id
                         && (suits >= Suitability::LastResort || (suits > Suitability::Unable && *r == partition.leader))
                 };
-                let replaceable = partition.isr.iter().any(other);
+                let replaceable = partition.isr.iter().any(can_take_over);
                 if replaceable && (self.disk(id).stalled || has_substitute || builder.can_spare(id)) {
                     builder = builder.leave_isr(id);
                 }

@@ -1,4 +1,7 @@
 //! Heartbeats, fencing, session expiry and controlled shutdown.
+//!
+//! As in KRaft, a *fenced* broker is registered, but may neither lead nor be in an ISR. A broker's
+//! *session* is the controller's in-memory record of its heartbeats.
 
 use super::{ClusterControl, Session};
 use crate::control_runtime::blocking;

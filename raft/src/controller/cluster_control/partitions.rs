@@ -29,12 +29,15 @@ impl ClusterControl {
         Some(MetadataRecord::PartitionChange(built.change))
     }
 
+    /// Like [`Self::build`], but logs nothing, and returns whether the election was unclean.
     pub fn decide(
         &self,
         image: &MetadataImage,
         partition: &PartitionRegistration,
         mut builder: PartitionChangeBuilder<'_>,
     ) -> Option<BuiltChange> {
+        // Only `log_election` may then elect a leader from outside the ISR, once it has compared
+        // the replicas' logs.
         if self.log_reports.are_required(image, partition) {
             builder = builder.outside_isr(Winner::NoLeader);
         }

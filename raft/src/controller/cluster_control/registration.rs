@@ -1,4 +1,8 @@
 //! Registers and unregisters brokers, and updates the directories of a registration.
+//!
+//! A broker's *incarnation* is one run of its process. A replica is *wiped* if its directory is
+//! gone, *lost* if its log is damaged, and *in doubt* if a crash may have cost it acknowledged
+//! records that were not synced. `home` is the directory in which a replica starts a new log.
 
 use super::{ClusterControl, Session, end_of_maintenance, home_directory};
 use crate::controller::cluster_defaults::check_cleanup_policy;

@@ -1,5 +1,8 @@
 //! Elections from outside the ISR, which compare the replicas' logs.
 //!
+//! The *ELR* (eligible leader replicas, KIP-966) are the replicas outside the ISR that still hold
+//! every committed record.
+//!
 //! A restarted broker may have an older state of its disk, so ELR membership alone proves nothing.
 //! While a partition has no leader, its brokers repeat a [`LogReport`]. Each report makes the
 //! controller decide again, so it needs no timer, and a new controller needs no handover. `rules`

@@ -23,6 +23,7 @@ use std::time::Duration;
 pub(super) struct Replica<'a> {
     pub id: NodeId,
     pub log: &'a LogSummary,
+    /// Whether it has been in the ISR since its broker opened its store.
     pub has_been_in_isr: bool,
     pub is_restored: bool,
     pub suitability: Suitability,
@@ -48,10 +49,12 @@ impl<'a> Comparison<'a> {
         self.partition.elr.contains(&replica.id) || self.partition.isr.contains(&replica.id)
     }
 
+    /// Whether the records of `log` below `offset` have survived the last unclean election.
     fn is_current_at(&self, log: &LogSummary, offset: i64) -> bool {
         log.is_current_at(offset, self.unclean_epoch) || mutation!(DiscardedHistoryCounts)
     }
 
+    /// Whether the replica lacks a record below the high watermark of another reported log.
     fn lacks_committed(&self, replica: &Replica<'_>) -> bool {
         let mut logs = self.replicas.iter().map(|other| other.log);
         logs.any(|log| self.is_current_at(log, log.high_watermark) && replica.log.lacks_committed_of(log))

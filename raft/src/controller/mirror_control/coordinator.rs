@@ -1,7 +1,10 @@
 //! Applies the commands of a mirror's *coordinator*, the broker that polls the source cluster.
 //!
 //! Each change succeeds or fails on its own, except that all *switches* of a command do so
-//! together. A switch ends the copying of a topic, so that it becomes writable.
+//! together. A switch ends the copying of a topic, so that it becomes writable. A *promotion*
+//! prepares a switch, and may first block writes on the source with a *fence*. A *resync* finds the
+//! records that both clusters have in common. A topic's *revision* grows with each change of its
+//! state.
 
 use super::edit::TopicEdit;
 use super::{check_topic, existing, first_history, invalid, mark, next_number, promotion, push, store, users};
@@ -22,6 +25,7 @@ use uuid::Uuid;
 
 const CAUSE: Cause = Cause::MirrorCoordinator;
 
+/// Makes `broker` the mirror's coordinator, if `coordinator_epoch` is still current.
 pub(super) fn claim(
     batch: &mut Batch,
     name: &str,

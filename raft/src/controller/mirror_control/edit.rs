@@ -1,4 +1,8 @@
 //! [`TopicEdit`] collects the changes of one mirrored topic, and turns them into one decision.
+//!
+//! A *mirror* copies topics from another cluster. A partition's *history* records which of its
+//! leader epochs hold copied batches. A *promotion* is a set of topics that are to become writable
+//! together.
 
 use super::promotion::JointEdit;
 use super::{invalid, next_number};

@@ -1,5 +1,9 @@
 //! Applies the reports of the leaders of mirrored partitions: the source cluster's leader epochs,
 //! an error that stops the copying, or a fully committed log, which may then become writable.
+//!
+//! A topic is `Switching` while it changes from copying to writable. Each leader then *seals* its
+//! partition by reporting that the whole log is committed, and the last report completes the
+//! switch.
 
 use super::edit::TopicEdit;
 use super::invalid;
@@ -41,6 +45,7 @@ pub(super) fn apply(cluster: &ClusterControl, batch: &mut Batch, broker: NodeId,
     refusals.into_iter().collect()
 }
 
+/// Whether the partition's range of mirrored leader epochs has not ended yet.
 fn is_open(edit: &TopicEdit<'_>, partition: i32) -> bool {
     edit.history(partition).is_some_and(MirrorHistory::is_open)
 }

@@ -54,6 +54,8 @@ pub(super) fn create(
     batch.push(Cause::MirrorOperator, records)
 }
 
+/// Marks local ACLs, memberships and users as copied by this mirror, so that it may change them.
+/// Creates a closed mirror if there is none.
 pub(super) fn inherit(
     batch: &mut Batch,
     name: &str,
@@ -71,13 +73,13 @@ pub(super) fn inherit(
     for entry in entries {
         // Mark only existing entries as the mirror's. A marked entry that is missing would look as
         // if a client had revoked it.
-        let is_here = match &entry {
+        let exists_locally = match &entry {
             CopiedEntry::Acl(_) => true,
             CopiedEntry::Member { user, group } => image.acls.groups_of(user).contains(group),
             CopiedEntry::User(user) => ScramUser::stored(&image, user).exists(),
             _ => false,
         };
-        if is_here && !image.mirrors().iter().any(|(other, _)| image.mirrors().has_copied(other, &entry)) {
+        if exists_locally && !image.mirrors().iter().any(|(other, _)| image.mirrors().has_copied(other, &entry)) {
             mark(batch, Cause::MirrorOperator, name, entry, true)?;
         }
     }
@@ -210,6 +212,7 @@ pub(super) fn delete(batch: &mut Batch, name: String) -> Result<(), ControllerEr
     Err(TopicEdit::of(&image, id)?.refusal(&advice))
 }
 
+/// Applies `action` to `topics`, or to the whole mirror if there are none.
 pub(super) fn act(
     cluster: &ClusterControl,
     batch: &mut Batch,
@@ -247,6 +250,8 @@ pub(super) fn act(
     if let Some(refusal) = skipped.filter(|_| edits.is_empty() && phase == mirror.phase) {
         return Err(refusal);
     }
+    // A *promotion* is a set of topics that switch together. The edits that begin or cancel one
+    // must share a log entry (`joint`); each other edit is a decision of its own.
     let begins = matches!(action, MirrorAction::Promote { .. });
     let (joint, single): (Vec<_>, Vec<_>) = edits.into_iter().partition(|edit| begins || edit.cancels_promotion());
     let mut joint = JointEdit::new(&image, name, joint)?;

@@ -31,7 +31,8 @@ pub(super) fn copy(batch: &mut Batch, name: &str, user: &ScramUser) -> Result<()
     let mark = MirrorRecord::Copied { name: name.into(), entry: CopiedEntry::User(user.name.clone()), exists: true };
     records.extend(user.exists().then(|| mark.into()));
     batch.push(Cause::ConfigsRequested, records)?;
-    // A deletion ends memberships too, and their marks would pass for a client's revocations.
+    // Deleting a user also ends its memberships. Remove their marks: a mark without its membership
+    // means that a client has revoked it.
     let kept = batch.image().acls.groups_of(&user.name).clone();
     let left = image.acls.groups_of(&user.name).names().filter(|group| !kept.contains(group));
     let marks =

@@ -157,6 +157,7 @@ impl Controller {
         use SecurityCommand as Command;
         use SecurityResponse as Response;
         let mut control = SecurityControl::new(&batch.image, batch.author.unix_ms);
+        // Records that end a user's sessions and permissions. They make no event.
         let mut revocations = Vec::new();
         let response = match command {
             Command::EndSessions { user, until_ms, with_tokens } => {

@@ -27,7 +27,7 @@ use std::ops::RangeInclusive;
 pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
 const SALT_BYTES_MAX: usize = 1024;
 pub(super) const CREDENTIALS_MAX: usize = 200_000;
-const RELEASED_SALT_BYTES: usize = 25;
+const LEGACY_SALT_BYTES: usize = 25;
 
 /// A change to one credential.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -98,7 +98,8 @@ impl SecurityControl<'_> {
         results
     }
 
-    /// Keeps mirrors from copying the credentials that this command ends back from their source.
+    /// Records that this command has replaced or deleted credentials, so that no mirror copies the
+    /// old ones back from its source cluster.
     fn mark_revocations(&mut self, deleted: &BTreeSet<&str>) {
         if !self.image.features.is_finalized(FeatureLevel::METADATA_9) {
             return;
@@ -114,6 +115,7 @@ impl SecurityControl<'_> {
         }
     }
 
+    /// Whether the change deletes the user's only credential.
     fn deletes_user(&self, change: &ScramChange) -> bool {
         let ScramChange::Delete { user, mechanism, .. } = change else { return false };
         [*mechanism, other(*mechanism)].map(|mechanism| self.image.scram.credential(user, mechanism).is_some())
@@ -181,10 +183,10 @@ pub fn has_scram_pair(image: &MetadataImage, user: &str) -> bool {
 pub(super) fn ambiguous_salts(first: &UserScramCredential, second: &UserScramCredential) -> Option<String> {
     let mut salts = [first.salt.as_slice(), second.salt.as_slice()];
     salts.sort_unstable();
-    let has_released_form = salts.iter().all(|salt| {
-        salt.len() == RELEASED_SALT_BYTES && salt.iter().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
+    let has_legacy_form = salts.iter().all(|salt| {
+        salt.len() == LEGACY_SALT_BYTES && salt.iter().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
     });
-    (has_released_form && first.salt != second.salt).then(|| String::from_utf8_lossy(&salts.concat()).into_owned())
+    (has_legacy_form && first.salt != second.salt).then(|| String::from_utf8_lossy(&salts.concat()).into_owned())
 }
 
 pub(super) fn marker_key(user: &str) -> String {

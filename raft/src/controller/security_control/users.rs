@@ -88,6 +88,8 @@ impl SecurityControl<'_> {
         if user.credentials.len() > stored.credentials.len() {
             check_capacity("credentials", self.image.scram.len() + self.records.len(), CREDENTIALS_MAX)?;
         }
+        // The marker says that two credentials were set separately, where their salts alone would
+        // pass for a pair (`scram`).
         let marker = marker_key(&user.name);
         let salts = match user.credentials.as_slice() {
             [first, second] if !user.is_pair => ambiguous_salts(first, second),

@@ -1,4 +1,6 @@
 //! Tests how the controller stores the nodes' authorizer settings and the owners of dead letters.
+//!
+//! The *owner* is the client that set a share group's dead-letter topic.
 
 use crate::controller::config_control::ConfigControl;
 use crate::controller::{AlterConfigsRequest, Author, Batch, Controller, ControllerConfig};

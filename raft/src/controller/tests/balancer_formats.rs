@@ -1,4 +1,6 @@
 //! What the balancer stores at `metadata.version` 5. These values must never change.
+//!
+//! A *mark* identifies a reassignment as one that the balancer started.
 
 use super::*;
 use crate::controller::balancer_control::{MarkState, MoveReason, maintenance_deadline, marks};

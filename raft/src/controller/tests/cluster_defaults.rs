@@ -1,4 +1,6 @@
 //! Cluster-wide defaults follow the brokers' settings, and capped topics grow.
+//!
+//! A topic is *capped* if it got fewer replicas than the default because brokers were missing.
 
 use super::*;
 use crate::image::retention_defaults::declare;

@@ -1,4 +1,6 @@
 //! Decisions that exceed one log entry, with limits lowered to a few partitions.
+//!
+//! A *decision* is the metadata records of one operation.
 
 use super::*;
 use crate::controller::batch::BatchLimits;

@@ -1,4 +1,6 @@
 //! Tests each rule and each wait of the leader elections that compare the replicas' logs.
+//!
+//! A *member* is a replica in the ELR, or in the ISR of a partition without a leader.
 
 mod model;
 

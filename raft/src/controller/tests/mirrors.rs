@@ -1,4 +1,9 @@
 //! Tests the controller's mirror commands. Each passes through the log's encoding and a snapshot.
+//!
+//! A *mirror* copies topics from a source cluster, and its *coordinator* is the broker that polls
+//! the source. A *promotion* lets topics catch up, optionally behind a *fence* that blocks writes
+//! on the source. They then *switch* to writable, once each leader has *sealed* (fully committed)
+//! its log. `crate::mirror` has the other terms, and all states.
 
 mod attaching;
 mod formats;
@@ -15,6 +20,8 @@ use crate::ids::TopicId;
 use crate::mirror::MirrorAction::{Failover, Pause, Promote, Resume, Resync, Return};
 use crate::mirror::*;
 
+/// An action that names no topic applies to the whole mirror.
+const ALL_TOPICS: &[&str] = &[];
 const FETCHING: WriteMode = WriteMode::Mirrored { is_fetching: true, is_promoting: false };
 
 fn creation(adopt: &[&str]) -> MirrorCommand {
@@ -143,7 +150,7 @@ fn a_topic_is_promoted_partition_by_partition_and_returns() {
     assert_eq!(cluster.image.write_mode(second), FETCHING);
     assert!(cluster.send(deletion()).unwrap_err().contains("rookery mirror failover m"));
 
-    cluster.send(action(&[], Promote { fence: true })).unwrap();
+    cluster.send(action(ALL_TOPICS, Promote { fence: true })).unwrap();
     cluster.send(cluster.topic_change(first, TopicChange::Fence(Some(SourceFence::DenyAcl)))).unwrap();
     cluster.send(cluster.coordinated(CoordinatorChange::Close)).unwrap_err();
     cluster.send(cluster.topic_change(first, TopicChange::Switch)).unwrap();
@@ -154,7 +161,7 @@ fn a_topic_is_promoted_partition_by_partition_and_returns() {
     cluster.send(cluster.coordinated(CoordinatorChange::Close)).unwrap();
     cluster.send(cluster.coordinated(new_topic("late", 1))).unwrap_err();
 
-    cluster.send(action(&[], Return { finish: true })).unwrap();
+    cluster.send(action(ALL_TOPICS, Return { finish: true })).unwrap();
     cluster.send(cluster.topic_change(first, TopicChange::Returned)).unwrap();
     assert_eq!(cluster.image.write_mode(first), WriteMode::ReadOnly);
     let event = &cluster.image.events.iter().next_back().unwrap().1.what;
@@ -167,7 +174,7 @@ fn a_topic_is_promoted_partition_by_partition_and_returns() {
 #[test]
 fn the_switch_offset_ignores_abort_markers_but_follows_a_shorter_log() {
     let (mut cluster, id) = Cluster::mirroring(1);
-    cluster.send(action(&[], Failover)).unwrap();
+    cluster.send(action(ALL_TOPICS, Failover)).unwrap();
     for (report, offset) in [(sealed(10, 2), 10), (sealed(8, 1), 8), (sealed(9, 0), 8)] {
         assert_eq!(cluster.image.write_mode(id), WriteMode::Switching);
         cluster.send(cluster.leader_report(id, report)).unwrap();
@@ -184,11 +191,11 @@ fn a_stopped_topic_resumes_only_if_its_cause_would_be_detected_again() {
     cluster.send(action(&["t"], Resume)).unwrap();
     for cause in [StopCause::TopicDeleted, StopCause::TombstonesMissed] {
         cluster.send(cluster.topic_change(id, stop(cause))).unwrap();
-        cluster.send(action(&[], Promote { fence: false })).unwrap_err();
-        cluster.send(action(&[], Pause)).unwrap();
-        cluster.send(action(&[], Resume)).unwrap();
-        assert!(cluster.send(action(&[], Resume)).unwrap_err().contains("resync"));
-        cluster.send(action(&[], Resync)).unwrap();
+        cluster.send(action(ALL_TOPICS, Promote { fence: false })).unwrap_err();
+        cluster.send(action(ALL_TOPICS, Pause)).unwrap();
+        cluster.send(action(ALL_TOPICS, Resume)).unwrap();
+        assert!(cluster.send(action(ALL_TOPICS, Resume)).unwrap_err().contains("resync"));
+        cluster.send(action(ALL_TOPICS, Resync)).unwrap();
         assert_eq!([id, other].map(|id| cluster.mirror_state(id)), ["resyncing", "mirroring"]);
         cluster.send(cluster.topic_change(id, stop(StopCause::InvalidBatch))).unwrap();
         assert_eq!(cluster.image.mirrors().topic(id.topic_id).unwrap().stop_cause, Some(cause));

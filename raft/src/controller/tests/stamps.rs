@@ -1,4 +1,7 @@
 //! Tests how the stamps in brokers' requests reveal rolled-back metadata and rolled-back disks.
+//!
+//! A *stamp* identifies one controller decision, and with it the whole metadata log before it. A
+//! broker has one for its image, and stores one in each data directory.
 
 use super::*;
 use crate::delta::MetadataLoader;

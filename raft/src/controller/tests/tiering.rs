@@ -1,4 +1,8 @@
 //! Tests the controller's tiering commands. Each passes through the log's encoding and a snapshot.
+//!
+//! The *claim* says which bucket the cluster uses. A partition's *pointer* describes the part of
+//! its log that is there, and names the *manifest*, the object that lists its segments. A
+//! *rehearsal* is a restored cluster that only reads the bucket.
 
 mod configs;
 mod formats;

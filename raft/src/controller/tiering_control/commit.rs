@@ -55,6 +55,7 @@ pub(super) fn apply(
     Ok(results)
 }
 
+/// Checks that the commit is based on the current pointer, and does not move it back.
 fn check_successor(image: &MetadataImage, commit: &PointerCommit) -> Result<(), ControllerError> {
     let since = image.tiered_since(commit.partition.topic_id).ok_or(ControllerError::InvalidUpdateVersion)?;
     if commit.read_at < since && !mutation!(PointerFromEarlierTiering) {
@@ -65,6 +66,8 @@ fn check_successor(image: &MetadataImage, commit: &PointerCommit) -> Result<(), 
         return Err(ControllerError::InvalidUpdateVersion);
     }
     let new = &commit.pointer;
+    // The *manifest* is the object that lists the partition's segments. A new one needs a higher
+    // generation; the same one may only raise the log start.
     let advances = match old {
         None => new.manifest.generation > since.0.cast_unsigned(),
         Some(old) if new.log_start < old.log_start => false,

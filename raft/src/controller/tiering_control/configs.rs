@@ -104,6 +104,7 @@ impl<'a> TieringRules<'a> {
         let (total_name, total) = number(names.total)?;
         let (local_name, local) = number(names.local)?;
         let (lag_name, lag) = number(names.lag)?;
+        // As in Kafka, -1 means no limit, and a local limit of -2 means the same as the total.
         let local = if local == -2 { total } else { local };
         let (name, value, rule) = if total >= 0 && local == -1 {
             (local_name, local, format!("not be -1 as {total_name} value is set as {total}."))

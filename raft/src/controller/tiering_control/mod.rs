@@ -1,7 +1,7 @@
 //! Decides the commands of tiered storage, and validates its configs. See [`crate::tiering`].
 //!
 //! A cluster *claims* one object storage bucket as its own. A partition's *pointer* describes the
-//! part of its log that is there.
+//! part of its log that is there. A *rehearsal* is a restored cluster that only reads the bucket.
 
 pub(crate) mod command;
 mod commit;

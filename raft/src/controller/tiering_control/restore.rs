@@ -1,7 +1,8 @@
 //! Restores a topic from tiered storage, under the topic id that was reserved for it.
 //!
 //! A partition's *pointer* describes the part of its log that is in the bucket. The topic and its
-//! pointers are created together, so that no leader starts without them.
+//! pointers are created together, so that no leader starts without them. The reservation is part of
+//! the *claim*, the cluster's record of owning the bucket.
 
 use super::{LAST_EPOCH_MAX, check_range, invalid, writable_claim};
 use crate::controller::tiering_control::command::RestoredTopic;

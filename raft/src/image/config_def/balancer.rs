@@ -1,4 +1,7 @@
 //! The broker configs of the balancer, which Kafka does not have.
+//!
+//! `live` defines a config that can change while the cluster runs. `Does` describes what a config
+//! does here.
 
 use super::ConfigType::{Int, Long, OneOf};
 use super::Effect::Does;

@@ -1,6 +1,8 @@
 //! Every broker config of Kafka 4.4 (`KafkaConfig.configDef()`), except for the defaults of topic
 //! configs in [`super::topic`]. The default values are Rookery's.
 //!
+//! `Does` describes what a config does here; `Nothing` says why Kafka's has no effect.
+//!
 //! Configs without an effect are accepted, so that a Kafka broker's settings can be reused. They
 //! are also dynamic where they are in Kafka, unless ignoring a change would do harm (keys,
 //! listeners).

@@ -1,5 +1,7 @@
 //! Configs of groups (KIP-848, KIP-932, KIP-1071) and of subscriptions to clients' metrics
 //! (KIP-714): those of Kafka 4.4, and the queue features under `rookery.share.`.
+//!
+//! `Does` describes what a config does here; `Nothing` says why Kafka's has no effect.
 
 use super::ConfigType::{self, *};
 use super::Effect::{Does, Nothing};

@@ -1,5 +1,8 @@
 //! The broker config of *saved tails*: the records that a broker copies to a file before it
 //! truncates a log. Kafka does not have it.
+//!
+//! `live` defines a config that can change while the cluster runs. `Does` describes what a config
+//! does here.
 
 use super::ConfigDef;
 use super::ConfigType::Long;

@@ -1,4 +1,7 @@
 //! The broker config of slow-disk detection, which Kafka does not have.
+//!
+//! `live` defines a config that can change while the cluster runs. `Does` describes what a config
+//! does here.
 
 use super::ConfigDef;
 use super::ConfigType::Int;

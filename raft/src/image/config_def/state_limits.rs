@@ -1,4 +1,7 @@
 //! The broker configs that limit the memory of state that clients create. Kafka has none of them.
+//!
+//! `live` defines a config that can change while the cluster runs. `Does` describes what a config
+//! does here.
 
 use super::ConfigDef;
 use super::ConfigType::{self, Long};

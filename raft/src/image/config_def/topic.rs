@@ -1,4 +1,6 @@
 //! Every topic config of Kafka 4.4, with the broker config that is its default.
+//!
+//! `Does` describes what a config does here; `Nothing` says why Kafka's has no effect.
 
 use super::ConfigType::{self, *};
 use super::Effect::{self, *};

@@ -1,5 +1,8 @@
 //! The cluster-wide configs with which an operator restricts topics. Kafka does not have them.
 //! [`crate::controller::topic_rules`] enforces them.
+//!
+//! `live` defines a config that can change while the cluster runs. `Does` describes what a config
+//! does here.
 
 use super::ConfigType::{Int, Long, Text};
 use super::Effect::Does;

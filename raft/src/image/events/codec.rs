@@ -1,4 +1,5 @@
-//! The encoding of events in a snapshot. As for records, an unknown value is an error.
+//! The encoding of events in a snapshot. As for records, an unknown value is an error. Each event
+//! begins with a number for its variant, which is part of the format.
 
 use super::{
     Bounded, ConfigTransition, ConfigValue, DirectoryTransition, Event, EventDetail, LISTED_MAX, PartitionChangeKind,

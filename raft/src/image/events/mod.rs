@@ -313,18 +313,19 @@ impl PartitionChangeKind {
         let new_epoch = after.leader_epoch != before.leader_epoch;
         if after.has_leader() && new_epoch {
             let was_clean = before.isr.contains(&after.leader) || before.elr.contains(&after.leader);
-            // A second unclean election leaves the state as it was.
+            // A partition may still be `Recovering` from an earlier unclean election, so that state
+            // alone does not show a new one.
             let may_lack = before.recovery_state == Recovered || !was_clean || before.is_in_doubt();
             if after.recovery_state == Recovering && may_lack {
                 return Self::UncleanLeader;
             }
         }
-        let left = before.isr.iter().any(|replica| !after.isr.contains(replica));
+        let has_isr_shrunk = before.isr.iter().any(|replica| !after.isr.contains(replica));
         match () {
             () if other_leader && !after.has_leader() => Self::LeaderLost,
             () if other_leader => Self::LeaderElected,
             () if new_epoch && after.has_leader() => Self::LeaderRenewed,
-            () if left => Self::IsrShrunk,
+            () if has_isr_shrunk => Self::IsrShrunk,
             () if after.isr.len() > before.isr.len() => Self::IsrGrown,
             () if recovery == (Recovering, Recovered) => Self::LeaderRecovered,
             () if after.elr != before.elr || after.last_known_elr != before.last_known_elr => Self::EligibleChanged,

@@ -37,6 +37,8 @@ impl BucketRestore {
         if self.brokers.is_empty() { hosts(source) } else { self.brokers.clone() }
     }
 
+    /// Changes `image` by the invariants above. Its `claim` is the cluster's record of owning the
+    /// bucket, and `pending_groups` names the point whose groups the coordinators must load.
     pub(super) fn apply(&self, image: &mut MetadataImage) -> Result<(), RecoveryError> {
         let claim = image.topics.tiering.claim.as_mut().ok_or(RecoveryError::Invalid("it names no bucket"))?;
         claim.rehearsal = self.rehearsal;

@@ -96,7 +96,7 @@ fn replies_keep_their_bytes() {
             Reply::Report(report, voters().into_iter().collect()),
             format!("05 {NODE} 03 {CLUSTER} 00000001 {NODE} {ADDRESS}"),
         ),
-        (Reply::Proposal(Err(Refusal::NotNamed(node()))), format!("06 00 02 {NODE}")),
+        (Reply::Proposal(Err(ProposalRefusal::NotIncluded(node()))), format!("06 00 02 {NODE}")),
         (
             Reply::Fetched { entries: vec![(1, bytes("ab"))], end: 7 },
             format!("07 {SEVEN} 00000001 0000000000000001 00000001 ab"),

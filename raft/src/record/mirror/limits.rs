@@ -25,7 +25,9 @@ pub(crate) const EPOCH_RANGES_MAX: usize = 32;
 /// The truncations of one partition. None is ever dropped, because a replica that has been offline
 /// must still apply it.
 pub(crate) const TRUNCATIONS_MAX: usize = 40;
+/// The ranges of leader epochs that one partition has skipped, to stay above the source's.
 pub(crate) const RESERVED_RANGES_MAX: usize = 4;
+/// The source's latest leader epochs that one partition remembers.
 pub(crate) const SOURCE_EPOCHS_KEPT: usize = 16;
 /// The source epochs in one report. They lie ahead of the log end, and must not displace its epoch.
 pub const REPORTED_EPOCHS_MAX: usize = SOURCE_EPOCHS_KEPT / 2;

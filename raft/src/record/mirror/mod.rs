@@ -31,6 +31,7 @@ pub enum MirrorRecord {
         name: String,
         at_ms: i64,
     },
+    /// Sets or removes the mark that this mirror has on a user, an ACL or the like.
     Copied {
         name: String,
         entry: CopiedEntry,
@@ -40,6 +41,7 @@ pub enum MirrorRecord {
         id: TopicId,
         topic: MirroredTopic,
     },
+    /// Which of a partition's leader epochs hold copied batches, and where it was truncated.
     History {
         id: TopicIdPartition,
         history: MirrorHistory,

@@ -2,7 +2,9 @@
 //! [`crate::mirror`].
 //!
 //! The *switch* ends the copying of a topic and makes it writable. A *resync* truncates the topic
-//! to the records that the source cluster has too.
+//! to the records that the source cluster has too. `Promote` switches once the topic has caught up,
+//! and with `fence` first blocks writes on the source. `Failover` switches at once. `Return`
+//! produces the records written since the switch back to the source.
 
 use super::limits::{MESSAGE_BYTES_MAX, REPORTED_EPOCHS_MAX, SOURCE_EPOCHS_KEPT, TRUNCATIONS_MAX};
 use super::{MirrorHistory, MirrorPhase, MirroredTopic, SourceEpoch, StopCause, SwitchKind, TopicState, Truncation};
@@ -154,6 +156,7 @@ impl MirroredTopic {
         let can_resume =
             cause == StopCause::InvalidBatch || (cause == StopCause::TopicDeleted && self.source_topic_id.is_some());
         self.needs_resync |= !can_resume;
+        // A cause that affects the whole log is not replaced by a lesser one.
         let is_final = matches!(cause, StopCause::TombstonesMissed | StopCause::TopicRecreated);
         if is_final || !self.stop_cause.is_some_and(StopCause::affects_whole_log) {
             self.stop_cause = Some(cause);
@@ -220,8 +223,9 @@ impl MirrorHistory {
         Ok(())
     }
 
-    /// Records a leader's report. A later log end is higher by the abort markers, which are not
-    /// mirrored records, or lower after an unclean election.
+    /// Records a leader's report that its whole log is committed, during the switch. A later log
+    /// end is higher by the abort markers, which are not mirrored records, or lower after an
+    /// unclean election.
     pub(crate) fn seal(&mut self, log_end: i64, source_end: Option<i64>, open_transactions: u32) {
         self.switch_offset = Some(self.switch_offset.map_or(log_end, |offset| offset.min(log_end)));
         self.source_end_at_switch = self.source_end_at_switch.max(source_end);

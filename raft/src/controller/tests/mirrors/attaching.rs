@@ -1,4 +1,6 @@
 //! Tests the attach command, which makes a topic that has switched mirror its source again.
+//!
+//! A mirrored topic *switches* when it stops copying from the source cluster and becomes writable.
 
 use super::*;
 use crate::record::mirror::limits::EPOCH_RANGES_MAX;
@@ -13,7 +15,7 @@ impl Cluster {
     }
 
     fn fail_over_at(&mut self, ids: &[TopicIdPartition], offset: i64) {
-        self.send(action(&[], Failover)).unwrap();
+        self.send(action(ALL_TOPICS, Failover)).unwrap();
         ids.iter().for_each(|id| self.send(self.leader_report(*id, sealed(offset, 0))).unwrap());
     }
 
@@ -33,7 +35,7 @@ fn switched_at_level_7() -> (Cluster, TopicIdPartition) {
         .unwrap();
     cluster.send(cluster.leader_report(id, LeaderEvent::SourceEpochs(SOURCE_EPOCHS.to_vec()))).unwrap();
     cluster.send(cluster.coordinated(CoordinatorChange::GroupsRead { at_ms: 1 })).unwrap();
-    cluster.send(action(&[], Promote { fence: true })).unwrap();
+    cluster.send(action(ALL_TOPICS, Promote { fence: true })).unwrap();
     cluster.send(cluster.topic_change(id, TopicChange::Fence(Some(SourceFence::DenyAcl)))).unwrap();
     cluster.send(cluster.topic_change(id, TopicChange::Switch)).unwrap();
     cluster.send(cluster.leader_report(id, sealed(5, 0))).unwrap();

@@ -13,6 +13,7 @@ const ID: TopicIdPartition =
 fn assert_record(record: MirrorRecord, payload: &[u8]) {
     let record = MetadataRecord::from(record);
     let length = payload.len() as u8;
+    // Entry format, record count, frame length, record type, record version, payload length.
     let expected = [&[1, 1, length + 3, 31, 0, length][..], payload].concat();
     assert_eq!(encode_records(std::slice::from_ref(&record)), expected, "{record:?}");
     assert_eq!(decode_records(&expected), Ok(vec![record]));

@@ -1,4 +1,6 @@
 //! Random commands, some delayed, while brokers fail and controllers lose the end of a batch.
+//!
+//! The assertions refer to the numbered invariants of `crate::mirror`.
 
 use super::*;
 use crate::mutation::Mutation;
@@ -30,7 +32,7 @@ fn random_command(cluster: &Cluster, random: &mut StdRng) -> MirrorCommand {
         19 if flag => cluster.attachment(&[id]),
         1 => pick(random, &[deletion(), cluster.coordinated(CoordinatorChange::Close), cluster.coordinated(copied)]),
         2..4 => cluster.claim(random.random_range(1..=3)),
-        4 => action(&[], pick(random, &actions)),
+        4 => action(ALL_TOPICS, pick(random, &actions)),
         5 => action(&[name, pick(random, &TOPICS)], pick(random, &actions)),
         6..9 => action(&[name], pick(random, &actions)),
         9..11 => cluster.topic_change(id, pick(random, &changes)),

@@ -1,4 +1,6 @@
 //! Tests how the controller keeps a mirrored partition's leader epochs apart from its source's.
+//!
+//! The controller raises the leader epoch far above the source's, and *reserves* those in between.
 
 use super::*;
 
@@ -47,7 +49,7 @@ fn the_leader_epoch_rises_again_only_when_the_source_comes_near() {
 fn a_reserved_epoch_ends_with_the_mirrored_records() {
     let (mut cluster, id) = Cluster::with_reserved_epochs();
     assert_eq!(cluster.mirror_history(id).last_mirrored_epoch(LeaderEpoch(100_300)), LeaderEpoch(100_300));
-    cluster.send(action(&[], Failover)).unwrap();
+    cluster.send(action(ALL_TOPICS, Failover)).unwrap();
     cluster.send(cluster.leader_report(id, sealed(5, 0))).unwrap();
     cluster.send(deletion()).unwrap();
     assert_eq!(cluster.partition(id).leader_epoch, LeaderEpoch(100_301));

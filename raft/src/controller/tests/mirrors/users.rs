@@ -88,7 +88,7 @@ fn a_copied_user_follows_its_source_until_it_is_changed_here() {
 
 #[test]
 fn users_are_copied_only_while_the_mirror_follows_them() {
-    for end in [setting(false), action(&[], Failover)] {
+    for end in [setting(false), action(ALL_TOPICS, Failover)] {
         let mut cluster = Cluster::copying_users();
         cluster.copy_user(user("alice", 1)).unwrap();
         cluster.send(end).unwrap();
@@ -120,7 +120,7 @@ fn only_a_revocation_that_the_mirror_could_undo_is_marked() {
         cluster.change_users(SecurityCommand::AlterScram(vec![replacement])).unwrap();
         assert_eq!(revoked(&cluster), [true, false, false]);
         if has_switched {
-            cluster.send(action(&[], Failover)).unwrap();
+            cluster.send(action(ALL_TOPICS, Failover)).unwrap();
         }
         ["copied", "shared", "local"].into_iter().for_each(|name| delete(&mut cluster, name));
         assert_eq!(revoked(&cluster), [has_switched, has_switched, false]);
@@ -146,7 +146,7 @@ fn read_limits_cover_new_partitions_and_end_with_the_copy_of_acls() {
         let spec = MirrorSpec { source: vec!["source:9092".into()], acls, ..Default::default() };
         MirrorCommand::Alter { mirror: "m".into(), spec }
     };
-    for end in [copying(false), action(&[], Failover)] {
+    for end in [copying(false), action(ALL_TOPICS, Failover)] {
         let (mut cluster, id) = Cluster::mirroring(2);
         cluster.send(copying(true)).unwrap();
         for change in [TopicChange::ReadLimits(vec![Some(7), None]), TopicChange::Grow { partitions: 3 }] {
