@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 /// A run starts no more seeds after this many have failed.
-const BROKEN_MAX: usize = 5;
+const FAILED_SEEDS_MAX: usize = 5;
 
 /// The seeds to run. `ROOKERY_SIM_SEED` selects one, or the first. `ROOKERY_SIM_SEEDS` sets their
 /// number, which an expensive simulation divides by `cost`.
@@ -47,7 +47,7 @@ pub fn every_seed<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> Result<T, Vio
     let (next, done, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()), Mutex::new(BTreeMap::new()));
     let work = || {
         let _mutations = mutations::plant_requested();
-        while broken.lock().len() < BROKEN_MAX {
+        while broken.lock().len() < FAILED_SEEDS_MAX {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;

@@ -1,4 +1,5 @@
-//! Mutation tests: a simulation or a unit test must catch each bug that `mutation!` marks.
+//! Mutation tests: a simulation or a unit test must catch each bug that `mutation!` marks. To
+//! plant a mutation is to enable its bug on the current thread.
 //!
 //! Each crate with simulations has a `mutations.tsv`, and each mutation has a row in one of them.
 //! `scripts/sim` runs the rows with a seed, which `make test` leaves out.
@@ -159,6 +160,7 @@ pub fn check(folder: &str, simulations: &[(&str, Simulation)]) {
     let (header, body) = table.split_once('\n').expect("the table has a header");
     let rows: Vec<Row> = body.lines().map(|line| Row::parse(line, simulations)).collect();
     let search = number("ROOKERY_SIM_SEARCH");
+    // `every_seed` serves as a thread pool here: its "seeds" are row numbers.
     let catches = every_seed(0..rows.len() as u64, |at| Ok((at, rows[at as usize].catching_seed(search))));
     let catches: BTreeMap<u64, (u64, &str)> =
         catches.into_iter().filter_map(|(at, catch)| Some((at, catch?))).collect();

@@ -85,6 +85,7 @@ impl Scenario {
         self.image = Arc::new(delta.apply());
     }
 
+    /// Registers a new incarnation of a broker, whose one log directory is in `state`.
     pub fn register(&mut self, id: i32, state: DirectoryState) {
         if let Some(epoch) = self.epochs.get(&NodeId(id)) {
             self.controller.heartbeat_connection_closed(NodeId(id), *epoch);
@@ -115,11 +116,13 @@ impl Scenario {
         self.epochs.insert(NodeId(id), epoch);
     }
 
+    /// Registers a broker and sends the heartbeat that unfences it.
     pub fn start(&mut self, id: i32) {
         self.register(id, DirectoryState::Online);
         self.beat(id, false);
     }
 
+    /// Sends a heartbeat from a broker that has applied all metadata.
     pub fn beat(&mut self, id: i32, want_shutdown: bool) {
         self.request(ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
             id: NodeId(id),
@@ -132,6 +135,7 @@ impl Scenario {
         }));
     }
 
+    /// Fences a broker as if its process had died.
     pub fn kill(&mut self, id: i32) {
         let (id, epoch) = (NodeId(id), self.epochs[&NodeId(id)]);
         let why = FenceReason::ConnectionClosedAndRefused;

@@ -1,4 +1,6 @@
 //! The `acked_durable` invariant: an acknowledged record is on enough disks, and stays in the log.
+//!
+//! A saved tail is a file in which a node keeps records that it had to cut from its log.
 
 use super::{Record, Violation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +60,8 @@ impl AckedDurable {
 /// The value of the record at `offset`, if the log has one.
 pub(super) fn value_at(log: &[Record], offset: i64) -> Option<u64> {
     let at = log.binary_search_by_key(&offset, |(offset, ..)| *offset).ok()?;
-    Some(log[at].2)
+    let (_, _, value) = log[at];
+    Some(value)
 }
 
 fn broken(what: String) -> Result<(), Violation> {

@@ -3,6 +3,7 @@ use super::{PartitionInvariants, Record, Violation};
 use rookery_raft::ids::NodeId;
 
 /// A replica that may be elected, or was, holds everything committed and acknowledged on its disk.
+/// `why` says what makes `node` a candidate, for the message.
 pub fn candidate(
     invariants: &PartitionInvariants,
     node: NodeId,
@@ -10,9 +11,9 @@ pub fn candidate(
     durable: &[Record],
 ) -> Result<(), Violation> {
     for (offset, value) in invariants.committed.all() {
-        let there = value_at(durable, *offset);
-        if there != Some(*value) {
-            let what = format!("{node} ({why}) has {there:?} on disk at committed offset {offset}, not {value}");
+        let on_disk = value_at(durable, *offset);
+        if on_disk != Some(*value) {
+            let what = format!("{node} ({why}) has {on_disk:?} on disk at committed offset {offset}, not {value}");
             return Err(Violation::new("candidates", what));
         }
     }

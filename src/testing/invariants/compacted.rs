@@ -43,6 +43,8 @@ pub fn same_table(node: NodeId, consumed: &KeyedLog, history: &KeyedLog, end: i6
 fn committed_records(history: &KeyedLog, end: i64) -> KeyedLog {
     let mut outcomes = BTreeMap::new();
     let mut records = KeyedLog::new();
+    // Going backwards, a marker comes before its transaction's records. A transactional record
+    // without a marker is open, and hides everything after it.
     for (offset, entry) in history.range(..end).rev() {
         match *entry {
             KeyedEntry::Marker { producer_id, committed } => _ = outcomes.insert(producer_id, committed),

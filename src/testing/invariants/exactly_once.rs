@@ -58,6 +58,7 @@ impl ExactlyOnce {
         self.records.len() - 1
     }
 
+    /// Records that a consumer read `value`. Fails if it must be hidden, or was read elsewhere.
     pub fn read(&mut self, value: Value, partition: i32, offset: i64) -> Result<(), Violation> {
         let record = &mut self.records[value];
         let first_read_at = *record.read_at.get_or_insert((partition, offset));
@@ -85,6 +86,7 @@ impl ExactlyOnce {
 
     /// Call it once all transactions have ended and all partitions were read to their ends.
     pub fn check_complete(&self) -> Result<(), Violation> {
+        // A torn transaction is reported in preference to a lost one.
         let mut lost = Ok(());
         for (transaction, outcome) in self.outcomes.iter().enumerate() {
             let records = self.records.iter().filter(|record| record.transaction == transaction);
@@ -99,6 +101,7 @@ impl ExactlyOnce {
             }
         }
         lost?;
+        // The visible outputs of each input. A visible input gets an entry even without any.
         let mut outputs = BTreeMap::<Value, Vec<&Sent>>::new();
         for (value, record) in self.records.iter().enumerate().filter(|(_, record)| record.read_at.is_some()) {
             outputs.entry(record.source.unwrap_or(value)).or_default().extend(record.source.map(|_| record));

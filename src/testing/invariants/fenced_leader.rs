@@ -1,4 +1,6 @@
 //! The `fenced_leader` invariant: a fenced broker accepts no record after its lease has expired.
+//!
+//! A leader needs a lease, which fetches from its whole ISR or heartbeat responses renew.
 
 use super::Violation;
 use rookery_raft::ids::{BrokerEpoch, NodeId};
@@ -12,11 +14,11 @@ pub struct FencedLeader(BTreeMap<NodeId, (BrokerEpoch, Option<Duration>)>);
 impl FencedLeader {
     /// Records a broker's epoch, and whether it is fenced at `now`.
     pub fn broker(&mut self, id: NodeId, epoch: BrokerEpoch, fenced: bool, now: Duration) {
-        let entry = self.0.entry(id).or_insert((epoch, None));
-        if entry.0 != epoch {
-            *entry = (epoch, None);
+        let (known_epoch, fenced_since) = self.0.entry(id).or_insert((epoch, None));
+        if *known_epoch != epoch {
+            (*known_epoch, *fenced_since) = (epoch, None);
         }
-        entry.1 = if fenced { entry.1.or(Some(now)) } else { None };
+        *fenced_since = if fenced { fenced_since.or(Some(now)) } else { None };
     }
 
     /// Checks a broker that has just accepted an acks=all produce request under broker epoch

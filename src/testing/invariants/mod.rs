@@ -93,6 +93,7 @@ impl std::fmt::Display for Violation {
     }
 }
 
+/// What a simulation has observed of one partition. Most methods are in `unclean.rs`.
 #[derive(Default)]
 pub struct PartitionInvariants {
     pub single_leader: SingleLeader,

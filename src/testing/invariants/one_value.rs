@@ -39,9 +39,9 @@ pub fn logs_match(logs: &[(NodeId, Vec<Record>)]) -> Result<(), Violation> {
     let mut seen: BTreeMap<(i32, i64), (NodeId, u64)> = BTreeMap::new();
     for (node, log) in logs {
         for (offset, epoch, value) in log {
-            let (other, same) = *seen.entry((*epoch, *offset)).or_insert((*node, *value));
-            if same != *value {
-                let what = format!("(epoch {epoch}, offset {offset}) is {same} on {other} and {value} on {node}");
+            let (other, first) = *seen.entry((*epoch, *offset)).or_insert((*node, *value));
+            if first != *value {
+                let what = format!("(epoch {epoch}, offset {offset}) is {first} on {other} and {value} on {node}");
                 return Err(Violation::new("one_value", what));
             }
         }

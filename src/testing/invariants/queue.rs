@@ -11,6 +11,8 @@
 //!
 //! Responses can be late, so a delivery is certainly after an event only if its fetch was sent
 //! after it. Each acknowledgement is sent once, before or with its consumer's next fetch.
+//!
+//! Delays, backoff after a release, and key order are Rookery's additions to share groups.
 
 use super::Violation;
 use rookery_protocol::batch::Record;
@@ -19,6 +21,7 @@ use std::collections::BTreeMap;
 pub const DELIVERY_LIMIT: i16 = 3;
 pub const BACKOFF_MS: u64 = 400;
 pub const GROUP_DELAY_MS: i64 = 60;
+/// The record header with the earliest delivery time, in Unix milliseconds.
 pub const DELIVER_AT: &str = "rookery.deliver.at";
 /// A simulated process lags up to 5 ms behind the wall clock, when it stores and when it loads.
 const CLOCK_SKEW_MS: u64 = 12;
@@ -42,6 +45,7 @@ pub struct Ack {
 #[derive(Debug, Clone, Copy)]
 pub struct Delivery {
     pub offset: i64,
+    /// When the fetch was sent.
     pub requested: u64,
     pub received: u64,
     pub ack: Option<Ack>,
@@ -78,6 +82,7 @@ fn header(record: &Record, name: &str) -> Option<i64> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
+/// Whether the dead letter's record had reached the delivery limit.
 fn is_exhausted(letter: &Record) -> bool {
     header(letter, "__dlq.errors.delivery.count") >= Some(DELIVERY_LIMIT.into())
 }
@@ -142,6 +147,7 @@ impl RecordHistory<'_> {
         last.filter_map(|delivery| delivery.ack).filter(|ack| ack.action == action).map(|ack| ack.sent).min()
     }
 
+    /// A record has one holder at a time, and is not delivered again once it is finished.
     fn check_locks(&self) -> Result<(), Violation> {
         let acks = self.deliveries.iter().filter_map(|delivery| delivery.ack);
         if let Some(finished) = acks.filter(|ack| ack.action != Action::Release).filter_map(|ack| ack.confirmed).min() {
@@ -156,6 +162,7 @@ impl RecordHistory<'_> {
         self.require(self.confirmed().filter(|(_, ack)| ack.action != Action::Release).count() <= 1, "queue_returned")
     }
 
+    /// A record ends either accepted, or dead-lettered whole and for a cause.
     fn check_end(&self) -> Result<(), Violation> {
         let has_confirmed = |action| self.confirmed().any(|(_, ack)| ack.action == action);
         for (letter, _) in &self.dead_letters {
@@ -168,6 +175,7 @@ impl RecordHistory<'_> {
         self.require(may_be_accepted || !self.dead_letters.is_empty(), "queue_lost")
     }
 
+    /// No delivery comes before the record's delay, or the backoff after a release, has passed.
     fn check_waits(&self, start_unix_ms: i64) -> Result<(), Violation> {
         let due = header(self.record, DELIVER_AT).unwrap_or(self.record.timestamp + GROUP_DELAY_MS) - start_unix_ms;
         let is_due = |delivery: &Delivery, due: u64| delivery.received + CLOCK_SKEW_MS >= due;
@@ -178,6 +186,7 @@ impl RecordHistory<'_> {
         })
     }
 
+    /// The first delivery comes after `earlier`, the previous record of the key, is finished.
     fn check_follows(&self, earlier: &Self) -> Result<(), Violation> {
         let Some(first) = self.deliveries.iter().map(|delivery| delivery.received).min() else { return Ok(()) };
         let finished = earlier.dead_letters.first().map(|(_, time)| *time).or(earlier.first_possible(Action::Accept));

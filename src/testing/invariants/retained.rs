@@ -69,6 +69,7 @@ impl Retained {
         self.deletions.iter_mut().for_each(|deletion| _ = deletion.ended_at.get_or_insert(now));
     }
 
+    /// Records that some broker has a short retention for `topic` at `now`.
     pub fn expire(&mut self, topic: &'static str, now: u64) {
         self.expiring_until.insert(topic, now);
     }

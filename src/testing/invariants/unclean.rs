@@ -68,6 +68,7 @@ impl PartitionInvariants {
         copies: usize,
         min: usize,
     ) -> Result<(), Violation> {
+        // A record of an earlier history may be lost, so only its number of copies is checked.
         match epoch >= self.histories.since {
             true => self.acked.acknowledged(value, offset, copies, min),
             false => AckedDurable::default().acknowledged(value, offset, copies, min),

@@ -30,7 +30,7 @@ const COOL_DOWN: Duration = Duration::from_secs(3);
 /// The interval between polls of the event log.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The measurement fails if no node serves the event log for this long.
-const BLIND_MAX: Duration = Duration::from_secs(60);
+const EVENT_LOG_OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// The command-line options of this measurement.
 #[derive(Debug, Clone, clap::Args)]
@@ -117,18 +117,18 @@ fn measure_period(
 ) -> Result<()> {
     nodes.await_healthy(&bench.stop)?;
     let target = bench.topic(nodes, "calm", &[1, 2, 3, 1, 2, 3])?;
-    let share = arguments.rate / arguments.clients.len() as f64;
+    let rate_per_library = arguments.rate / arguments.clients.len() as f64;
     let mut clients = Vec::new();
     for (writer, library) in (1..).zip(&arguments.clients) {
         let reader = if *library == Library::Librdkafka { Role::Tail } else { Role::Consumer };
         for role in [Role::Producer, reader, Role::Member] {
-            clients.push(bench.client(*library, role, share, writer, &target)?);
+            clients.push(bench.client(*library, role, rate_per_library, writer, &target)?);
         }
     }
     for producer in clients.iter_mut().filter(|c| c.plan.role == Role::Producer) {
         bench.await_acks(producer, &target, WARM_UP)?;
     }
-    let mut seen = EventWatcher::begin(nodes)?;
+    let mut watcher = EventWatcher::begin(nodes)?;
     let isolated_before = isolations(nodes)?;
     let (began, disk) = (Clock::now(), DiskProbe::start(&bench.dir));
     let mut harsh =
@@ -137,7 +137,7 @@ fn measure_period(
     let end = Instant::now() + Duration::from_secs(arguments.seconds);
     while Instant::now() < end {
         bench.stop.sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())))?;
-        seen.poll(bench, nodes)?;
+        watcher.poll(bench, nodes)?;
         let gone =
             [nodes.unexpected_exits(), clients.iter_mut().filter_map(Client::unexpected_exit).collect()].concat();
         if !gone.is_empty() {
@@ -158,7 +158,7 @@ fn measure_period(
     }
     bench.stop.sleep(COOL_DOWN)?;
     nodes.await_healthy(&bench.stop)?;
-    seen.poll(bench, nodes)?;
+    watcher.poll(bench, nodes)?;
     let mut history = History::default();
     let (producers, readers): (Vec<_>, Vec<_>) = clients.into_iter().partition(|c| c.plan.role == Role::Producer);
     for client in producers.into_iter().chain(readers) {
@@ -168,12 +168,12 @@ fn measure_period(
     }
     let of = Case { case: names, broker: "rookery", n: 1 };
     for (name, kinds, allowed) in COUNTED {
-        let count: usize = kinds.iter().filter_map(|kind| seen.counts.get(*kind)).sum();
+        let count: usize = kinds.iter().filter_map(|kind| watcher.counts.get(*kind)).sum();
         let goal = if allowed { None } else { Goal::none() };
         bench.store(&of, name, Unit::Count, goal, vec![count as f64])?;
     }
     bench.store(&of, "isolations", Unit::Count, Goal::none(), vec![(isolations(nodes)? - isolated_before) as f64])?;
-    bench.store(&of, "terms of the quorum", Unit::Count, Goal::none(), vec![seen.terms(nodes)? as f64])?;
+    bench.store(&of, "terms of the quorum", Unit::Count, Goal::none(), vec![watcher.terms(nodes)? as f64])?;
     for p in 0..target.partitions {
         let PartitionContents { leader, epoch, rows, batches } = bench.read_partition(&nodes.brokers(), &target, p)?;
         let read = Line { t: Clock::now(), op: Op::Read { pass: 0, p, leader, epoch, rows, batches } };
@@ -203,6 +203,7 @@ fn isolations(nodes: &Nodes) -> Result<u64> {
 struct EventWatcher {
     next: u64,
     term: u64,
+    /// When a node last served the event log.
     looked: Instant,
     counts: BTreeMap<String, usize>,
 }
@@ -218,7 +219,7 @@ impl EventWatcher {
         loop {
             let page = match nodes.events(Some(self.next)) {
                 Ok(page) => page,
-                Err(error) if self.looked.elapsed() > BLIND_MAX => return Err(error),
+                Err(error) if self.looked.elapsed() > EVENT_LOG_OUTAGE_MAX => return Err(error),
                 Err(_) => return Ok(()),
             };
             self.looked = Instant::now();

@@ -1,6 +1,8 @@
 //! A cluster in the lab, independent of the broker it runs: the operations that a measurement needs
 //! to inject faults and to detect recovery. [`nodes`](crate::nodes) implements it for Rookery and
 //! [`kafka`](crate::kafka) for Apache Kafka.
+//!
+//! The [lab](crate::lab) is the set of network namespaces in which nodes and clients run.
 
 use crate::history::Clock;
 use crate::lab::{Lab, Port, Stop};

@@ -1,9 +1,10 @@
 //! A separate file system for each node: an ext4 image on a loop device, mounted in the run's
 //! directory.
 //!
-//! In: which node's disk should hang, fill up, or disappear and return. Out: data paths and free
-//! space. The host's file systems are not modified, and an image uses only the space written to it.
-//! Images are named `rkf-PID-nID.img`, and the next lab removes disks whose process is gone.
+//! Faults use it to make a node's disk hang, fill up, or disappear and return. The host's file
+//! systems are not modified, and an image uses only the space written to it.
+//!
+//! Images are named `rkf-PID-nID.img`, and the next run removes disks whose process is gone.
 //! Programs start without their own mount namespaces ([`Lab::command`](crate::lab::Lab::command)),
 //! because a copy of a mount would keep a disk alive after its simulated power loss.
 
@@ -13,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The size of a disk in bytes. A node's watermarks are at most an eighth and a quarter of it.
+/// The size of a disk in bytes. A node's free-space watermarks are at most an eighth and a
+/// quarter of it.
 pub const SMALL: u64 = 1 << 30;
 /// Bytes of a disk on which a node recycles journal segments: that takes 4 GiB of free space.
 pub const LARGE: u64 = 12 << 30;

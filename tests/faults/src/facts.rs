@@ -40,8 +40,8 @@ pub struct Read<'a> {
 impl Read<'_> {
     /// The producer id and epoch that wrote an offset.
     pub fn producer_of(&self, offset: Offset) -> Option<(i64, i16)> {
-        let next = self.batches.partition_point(|b| b.0 <= offset);
-        self.batches.get(next.checked_sub(1)?).map(|b| (b.3, b.4))
+        let next = self.batches.partition_point(|(base_offset, ..)| *base_offset <= offset);
+        self.batches.get(next.checked_sub(1)?).map(|&(_, _, _, producer_id, epoch, _)| (producer_id, epoch))
     }
 }
 
@@ -71,6 +71,7 @@ pub struct Register<'a> {
     pub o: Offset,
 }
 
+/// A fault of the run.
 #[derive(Debug, Clone, Default)]
 pub struct Injected {
     /// Its number in the run.
@@ -109,6 +110,7 @@ pub struct Facts<'a> {
     pub acks: Vec<Ack>,
     /// Values that were certainly never sent.
     pub failed: HashSet<Value>,
+    /// Values whose send ended with an unknown outcome, and when.
     pub unknown: HashMap<Value, Time>,
     /// The records that consumers without a group received.
     pub polls: Vec<Poll<'a>>,
@@ -220,7 +222,7 @@ impl<'a> Facts<'a> {
         facts.queue.link_redrives();
         // An ack for a value that was never sent uses its own time as the send time. A checker
         // reports it.
-        let sent = |v: Value, t: Time| facts.sent.get(&v).map_or(t, |s| s.0);
+        let sent = |v: Value, t: Time| facts.sent.get(&v).map_or(t, |(sent_at, ..)| *sent_at);
         facts.acks = acks.into_iter().map(|(t, v, p, o)| Ack { t, sent: sent(v, t), v, p, o }).collect();
         facts.acks.sort_by_key(|a| a.t);
         facts

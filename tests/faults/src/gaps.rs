@@ -3,8 +3,8 @@
 //!
 //! Each repetition gives two figures: the longest time between two acks of one partition, as seen
 //! by a librdkafka producer with default settings, and the time from the fault to the first ack of
-//! the [`probe`]. Each repetition uses its own topic with explicitly assigned leaders. Acknowledged
-//! records are read back.
+//! the [`probe`], the harness's own producer. Each repetition uses its own topic with explicitly
+//! assigned leaders. Acknowledged records are read back.
 //!
 //! Several broker implementations are measured in turn: all repetitions of one fault on the first,
 //! then on the next, and only then the next fault, so that a slow period on the machine affects
@@ -31,9 +31,9 @@ use std::time::{Duration, Instant};
 /// How long the producer runs before the fault.
 const WARM_UP: Duration = Duration::from_millis(2500);
 /// How long the fault lasts after the probe's first ack.
-const HOLD: Duration = Duration::from_millis(2500);
+const FAULT_DURATION: Duration = Duration::from_millis(2500);
 /// Long enough for connections to time out, and for leaderships to return if they flap.
-const PARTIAL_CUT_HOLD: Duration = Duration::from_secs(8);
+const PARTIAL_CUT_DURATION: Duration = Duration::from_secs(8);
 
 /// The minimum time between two faults on the same node. To prevent flapping, a broker just fenced
 /// for silence is not fenced for it again within ten seconds, and an earlier repetition would
@@ -205,7 +205,11 @@ fn run_repetition(
     let timeout = cluster.wait_timeout();
     let acked = probe::first_ack(&cluster.ids(), &target.topic, 0, 800 * crate::history::WRITER_STEP, timeout);
     let Some(acked) = acked else { bail!("nothing was acknowledged within {} s", timeout.as_secs()) };
-    bench.stop.sleep(if matches!(action, Action::Split | Action::Link) { PARTIAL_CUT_HOLD } else { HOLD })?;
+    bench.stop.sleep(if matches!(action, Action::Split | Action::Link) {
+        PARTIAL_CUT_DURATION
+    } else {
+        FAULT_DURATION
+    })?;
     let after = Clock::now();
     match action {
         Action::Kill => {
@@ -228,8 +232,8 @@ fn run_repetition(
         acked - before
     ))?;
     cluster.await_healthy(&bench.stop)?;
-    let mine = bench.lines_of(&name)?;
-    let facts = facts::Facts::of(&mine);
+    let producer_history = bench.lines_of(&name)?;
+    let facts = facts::Facts::of(&producer_history);
     let Some(gap) = report::longest_gap(&facts, before, after) else {
         bail!("the producer got no acknowledgement around the fault: see {name}.err")
     };
@@ -240,10 +244,10 @@ fn run_repetition(
         "{} {case} {n}: producer {gap:.3} s (by partition {each:.3?}), probe {probe:.3} s",
         cluster.name()
     ));
-    let ours = cluster.name() == "rookery";
-    let (producer_goal, probe_goal) = if ours { goals(action, victim) } else { (None, None) };
+    let is_rookery = cluster.name() == "rookery";
+    let (producer_goal, probe_goal) = if is_rookery { goals(action, victim) } else { (None, None) };
     let of = Case { case: &case, broker: cluster.name(), n };
     bench.store(&of, "longest gap of the producer", Unit::Seconds, producer_goal, vec![gap])?;
     bench.store(&of, "first ack of the probe", Unit::Seconds, probe_goal, vec![probe])?;
-    bench.store(&of, "lost", Unit::Count, if ours { Goal::none() } else { None }, vec![lost as f64])
+    bench.store(&of, "lost", Unit::Count, if is_rookery { Goal::none() } else { None }, vec![lost as f64])
 }

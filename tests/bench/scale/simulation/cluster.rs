@@ -1,4 +1,7 @@
 //! A controller with its failure watcher, and brokers that only register and send heartbeats.
+//!
+//! The failure watcher decides when to fence a broker, from heartbeats, gossip and pings. `fails`
+//! selects the brokers of the rack that loses power.
 
 use super::{CONTROLLER, RACKS, Size, fails, incarnation};
 use bytes::Bytes;
@@ -110,6 +113,7 @@ impl Cluster {
         *self.longest_heartbeat.lock()
     }
 
+    /// How often a broker outside the failed rack was fenced.
     pub fn false_fences(&self) -> usize {
         let image = self.quorum.image();
         let events = image.events.iter();

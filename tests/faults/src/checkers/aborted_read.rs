@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 /// Reports each value once, whether a consumer or a scan read it.
 pub fn check<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
     let ledger = &facts.ledger;
+    // A pipeline's output has its own checkers, in `output.rs`.
     let scans = ledger.scans.iter().filter(|(_, scan)| !scan.topic.starts_with(OUTPUT_PREFIX));
     let scanned = scans.flat_map(|&(t, scan)| {
         scan.values().map(move |value| (Action { t, by: "a final scan", topic: &scan.topic }, value))

@@ -1,4 +1,6 @@
 //! duplicate: one value at two offsets. Every value is sent once, by an idempotent producer.
+//!
+//! Below, `p` is a partition, `o` an offset, `v` a record's unique value and `t` a time.
 
 use crate::facts::Facts;
 use crate::history::{Offset, Time, Value, shown};
@@ -7,14 +9,14 @@ use std::collections::HashMap;
 /// Checks all acks, polls and reads. A value seen first at one offset and later at another also
 /// counts as written twice.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
-    let mut place: HashMap<Value, Vec<(i32, Offset)>> = HashMap::new();
+    let mut places_by_value: HashMap<Value, Vec<(i32, Offset)>> = HashMap::new();
     let mut found = Vec::new();
     for (t, who, p, o, v) in facts.observations() {
         // The phantom checker reports values that were never sent.
         if !facts.sent.contains_key(&v) {
             continue;
         }
-        let places = place.entry(v).or_default();
+        let places = places_by_value.entry(v).or_default();
         if !places.contains(&(p, o)) {
             if let Some((q, at)) = places.first() {
                 let (value, how) = (shown(v), producers(facts, (*q, *at), (p, o)));

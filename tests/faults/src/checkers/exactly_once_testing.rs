@@ -31,6 +31,7 @@ impl HistoryBuilder {
         self.event(Event::Write { id, topic: topic.to_owned(), transactional, records })
     }
 
+    /// Begins a transaction with these values.
     pub fn begin(self, values: &[Value]) -> Self {
         self.write(TRANSACTIONS, true, &values.iter().copied().map(Some).collect::<Vec<_>>())
     }
@@ -40,20 +41,24 @@ impl HistoryBuilder {
         self.write(COMPACTED, false, &[value]).decide(true)
     }
 
+    /// The writer is about to commit or abort its last write.
     pub fn decide(self, commit: bool) -> Self {
         let id = self.last_id();
         self.event(Event::Decide { id, commit })
     }
 
+    /// The broker acknowledges that decision.
     pub fn done(self) -> Self {
         let id = self.last_id();
         self.event(Event::Done { id })
     }
 
+    /// A `read_committed` consumer receives these values while the workload runs.
     pub fn observe(self, values: &[Value]) -> Self {
         self.event(Event::Observe { topic: TRANSACTIONS.to_owned(), p: 0, rows: rows(values) })
     }
 
+    /// The read of the whole partition after healing finds these values.
     pub fn scan(self, pass: u32, values: &[Value]) -> Self {
         self.event(Event::Scan(scan(TRANSACTIONS, pass, values)))
     }

@@ -4,6 +4,8 @@
 //! another acknowledged commit lies entirely between that commit and the read. A commit with an
 //! unknown outcome may take effect at any time after it started. Moving forward is never an anomaly
 //! here.
+//!
+//! A commit or read of offset `o` in partition `p` lasts from `since` to `until`.
 
 use crate::facts::Facts;
 use crate::history::Time;
@@ -12,14 +14,14 @@ use crate::history::Time;
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let mut found = Vec::new();
     for read in &facts.committed {
-        let same: Vec<_> = facts.commits.iter().filter(|c| c.group == read.group && c.p == read.p).collect();
-        let Some(highest) = same.iter().filter(|c| c.until < read.since).max_by_key(|c| c.o) else { continue };
+        let commits: Vec<_> = facts.commits.iter().filter(|c| c.group == read.group && c.p == read.p).collect();
+        let Some(highest) = commits.iter().filter(|c| c.until < read.since).max_by_key(|c| c.o) else { continue };
         if read.o >= highest.o {
             continue;
         }
-        let explained = same.iter().any(|c| {
-            let covered = |later: &&&crate::facts::Register<'_>| c.until < later.since && later.until < read.since;
-            c.o == read.o && c.since < read.until && !same.iter().any(|later| covered(&later))
+        let explained = commits.iter().any(|c| {
+            let overwrites = |later: &&&crate::facts::Register<'_>| c.until < later.since && later.until < read.since;
+            c.o == read.o && c.since < read.until && !commits.iter().any(|later| overwrites(&later))
         });
         if !explained {
             let (group, p, o) = (read.group, read.p, read.o);

@@ -13,17 +13,17 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     }
     let mut committed: BTreeMap<(&str, i32), (Offset, Time)> = BTreeMap::new();
     for commit in facts.commits.iter().filter(|c| c.until != crate::facts::NEVER) {
-        let highest = committed.entry((commit.group, commit.p)).or_insert((commit.o, commit.until));
-        if commit.o > highest.0 {
-            *highest = (commit.o, commit.until);
+        let (highest, acked_at) = committed.entry((commit.group, commit.p)).or_insert((commit.o, commit.until));
+        if commit.o > *highest {
+            (*highest, *acked_at) = (commit.o, commit.until);
         }
     }
-    let held = facts.occupied_offsets();
+    let occupied = facts.occupied_offsets();
     let mut found = Vec::new();
     for ((group, p), (to, t)) in committed {
         let none = HashSet::new();
         let received = delivered.get(&(group, p)).unwrap_or(&none);
-        let records = held.get(&p).unwrap_or(&none);
+        let records = occupied.get(&p).unwrap_or(&none);
         let mut missing: Vec<Offset> = records.iter().copied().filter(|o| *o < to && !received.contains(o)).collect();
         missing.sort_unstable();
         if let Some(first) = missing.first() {

@@ -1,4 +1,6 @@
 //! inconsistent-offset: one offset of a partition held two values, over all acks, polls and reads.
+//!
+//! Below, `p` is a partition, `o` an offset, `v` a record's unique value and `t` a time.
 
 use crate::facts::Facts;
 use crate::history::{Offset, Time, Value, shown};

@@ -20,10 +20,12 @@ pub fn lost<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
     wrong_keys(facts, Option::is_none)
 }
 
-/// Checks every pass, because each replica compacts its own log. Reports each key once.
+/// Checks every pass (a read of all partitions, each time with another node down), because each
+/// replica compacts its own log. Reports each key once.
 fn wrong_keys<'a>(facts: &Facts<'a>, is_selected: fn(&Option<Value>) -> bool) -> Vec<Finding<'a>> {
     let show = |value: Option<Value>| value.map_or("no value".to_owned(), shown);
     let mut found = BTreeMap::new();
+    // An open transaction hides the end of a log, which `stuck-txn` reports.
     for scan in facts.ledger.scans_of(COMPACTED).filter(|scan| scan.stable == scan.end) {
         let map = scan.key_map();
         for (key, versions) in facts.ledger.versions(COMPACTED, scan.p) {

@@ -21,6 +21,7 @@ pub fn check<'a>(facts: &Facts<'a>) -> Vec<Finding<'a>> {
         .collect()
 }
 
+/// The records of the first final scan that a consumer read past without receiving them.
 fn skipped<'a>(ledger: &Ledger<'a>) -> Vec<Finding<'a>> {
     let mut received: BTreeMap<(&str, i32), BTreeSet<Row>> = BTreeMap::new();
     for seen in ledger.observations.iter().filter(|seen| seen.poll.topic == TRANSACTIONS) {

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 /// Each final read covers a whole partition, so a value that is in none of them is lost.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    // By partition: the values read, the last offset, and the time of the first read.
     let mut seen: HashMap<i32, (HashSet<Value>, i64, Time)> = HashMap::new();
     for read in &facts.reads {
         let (values, end, since) = seen.entry(read.p).or_insert((HashSet::new(), -1, read.t));

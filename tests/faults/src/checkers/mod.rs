@@ -203,9 +203,9 @@ pub mod testing {
             self.by(who, Op::Deliver { group: "g".to_owned(), p: 0, rows: rows.to_vec() })
         }
 
-        /// A commit that ends next and began `long` lines before.
-        pub fn commit(self, o: Offset, outcome: Outcome, long: Time) -> Self {
-            let since = (self.t + STEP + STEP / 2).saturating_sub(long * STEP);
+        /// A commit that ends next and began `lines` lines before.
+        pub fn commit(self, o: Offset, outcome: Outcome, lines: Time) -> Self {
+            let since = (self.t + STEP + STEP / 2).saturating_sub(lines * STEP);
             self.by("member", Op::Commit { group: "g".to_owned(), since, offsets: vec![(0, o)], outcome })
         }
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 /// Client errors that mean the log at the consumer's position is gone. These runs never delete
 /// records.
-const OUT_OF_PLACE: &[&str] =
+const POSITION_LOST_ERRORS: &[&str] =
     &["_AUTO_OFFSET_RESET", "OFFSET_OUT_OF_RANGE", "_LOG_TRUNCATION", "LogTruncation", "NoOffsetForPartition"];
 
 /// Checks each reader and partition separately.
@@ -24,7 +24,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
         }
     }
     for (t, by, error) in &facts.troubles {
-        if OUT_OF_PLACE.iter().any(|e| error.contains(e)) && facts.polls.iter().any(|p| p.by == *by) {
+        if POSITION_LOST_ERRORS.iter().any(|e| error.contains(e)) && facts.polls.iter().any(|p| p.by == *by) {
             found.push((*t, format!("{by} got the error {error}")));
         }
     }

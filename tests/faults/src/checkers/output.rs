@@ -1,5 +1,5 @@
 //! duplicate-output and lost-output: a pipeline's output holds a value more often, or less often,
-//! than its input.
+//! than its input. A pipeline is a transactional consume-transform-produce loop.
 
 use super::Finding;
 use crate::exactly_once::OUTPUT_PREFIX;

@@ -1,5 +1,7 @@
 //! phantom: a value that no client sent, that its client reported as never sent, or that appears in
 //! a partition it was not sent to.
+//!
+//! Below, `p` is a partition, `o` an offset, `v` a record's unique value and `t` a time.
 
 use crate::facts::Facts;
 use crate::history::{Time, shown};

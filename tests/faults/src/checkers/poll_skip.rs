@@ -6,13 +6,13 @@ use std::collections::HashMap;
 
 /// Checks each reader and partition separately. Every reader begins at offset 0.
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
-    let held = facts.occupied_offsets();
+    let occupied = facts.occupied_offsets();
     let mut next: HashMap<(&str, i32), Offset> = HashMap::new();
     let mut found = Vec::new();
     for poll in &facts.polls {
         for (o, _) in poll.rows {
             let expected = next.insert((poll.by, poll.p), o + 1).unwrap_or(0);
-            let records = held.get(&poll.p);
+            let records = occupied.get(&poll.p);
             let skipped = (expected..*o).filter(|s| records.is_some_and(|r| r.contains(s))).count();
             if skipped > 0 {
                 let (by, p) = (poll.by, poll.p);

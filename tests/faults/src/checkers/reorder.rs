@@ -12,20 +12,20 @@ type Acked = (Time, Value, Offset, Time);
 pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
     let read: std::collections::HashMap<(i32, Value), Offset> =
         facts.reads.iter().flat_map(|r| r.rows.iter().map(move |(o, v)| ((r.p, *v), *o))).collect();
-    let mut lanes: BTreeMap<(&str, i32), Vec<Acked>> = BTreeMap::new();
+    let mut acks_by_writer: BTreeMap<(&str, i32), Vec<Acked>> = BTreeMap::new();
     for ack in &facts.acks {
         let Some((sent, _, by)) = facts.sent.get(&ack.v) else { continue };
         let offset = if ack.o >= 0 { Some(ack.o) } else { read.get(&(ack.p, ack.v)).copied() };
         if let Some(offset) = offset {
-            lanes.entry((by, ack.p)).or_default().push((*sent, ack.v, offset, ack.t));
+            acks_by_writer.entry((by, ack.p)).or_default().push((*sent, ack.v, offset, ack.t));
         }
     }
     let mut found = Vec::new();
-    for ((by, p), mut lane) in lanes {
+    for ((by, p), mut writer_acks) in acks_by_writer {
         // Values of one writer count up, also where two were sent in the same nanosecond.
-        lane.sort_by_key(|(sent, v, ..)| (*sent, *v));
+        writer_acks.sort_by_key(|(sent, v, ..)| (*sent, *v));
         let mut highest: Option<(Offset, Value)> = None;
-        for (_, v, o, t) in lane {
+        for (_, v, o, t) in writer_acks {
             match highest {
                 Some((above, earlier)) if o < above => {
                     let (late, early) = (shown(v), shown(earlier));

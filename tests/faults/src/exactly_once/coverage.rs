@@ -6,7 +6,7 @@ use crate::history::{Phase, Time};
 use std::collections::HashSet;
 
 /// A description and a count for everything that the run's workloads must achieve. Client activity
-/// counts only between the start of the faults and the end of the last one's rest.
+/// counts only from the start of the faults until the run begins to settle.
 pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
     let ledger = &facts.ledger;
     let faults = facts.phase(Phase::Faults).unwrap_or(0)..facts.phase(Phase::Settle).unwrap_or(NEVER);
@@ -66,8 +66,8 @@ mod tests {
     use crate::report::{Verdict, judge};
 
     /// Whether the verdict on a run of this workload names this reason.
-    fn lacks(story: HistoryBuilder, workload: Workload, what: &str) -> bool {
-        let mut history = story.history;
+    fn lacks(builder: HistoryBuilder, workload: Workload, what: &str) -> bool {
+        let mut history = builder.history;
         history.header.workloads = vec![workload];
         history.header.clients = vec!["librdkafka".to_owned()];
         matches!(judge(&Facts::of(&history), &[]), Verdict::Invalid(why) if why.iter().any(|w| w.starts_with(what)))

@@ -138,6 +138,7 @@ impl<'a> Ledger<'a> {
         (!scans.is_empty() && scans.iter().all(|scan| scan.stable == scan.end)).then_some(counts)
     }
 
+    /// The writes of each key of a partition.
     pub fn versions(&self, topic: &str, partition: i32) -> BTreeMap<Key, Versions<'_, 'a>> {
         let mut versions: BTreeMap<Key, Versions<'_, 'a>> = BTreeMap::new();
         for write in self.writes.values().filter(|write| write.topic == topic) {

@@ -10,13 +10,13 @@ use rookery_protocol::messages::ListTransactionsRequest;
 use rookery_protocol::messages::fetch::PartitionData;
 use std::collections::HashSet;
 
-const LIST_TRANSACTIONS: i16 = 0;
+const LIST_TRANSACTIONS_VERSION: i16 = 0;
 
 /// Reads a partition twice, and fails if it changed. A scan that overlaps compaction could read a
 /// value and then miss its expired tombstone.
 pub fn partition(nodes: &[i32], topic: &str, p: i32, pass: u32) -> Result<Scan> {
     let mut leader = Leader::connect(nodes, topic, p)?;
-    let mut once = || {
+    let mut scan_once = || {
         let mut next = leader.list_offset(EARLIEST, Isolation::Committed)?;
         let end = leader.list_offset(LATEST, Isolation::Uncommitted)?;
         let stable = leader.list_offset(LATEST, Isolation::Committed)?;
@@ -30,8 +30,8 @@ pub fn partition(nodes: &[i32], topic: &str, p: i32, pass: u32) -> Result<Scan> 
         }
         Ok(Scan { pass, topic: topic.to_owned(), p, leader: leader.id, stable, end, rows })
     };
-    let scan = once()?;
-    if once()? != scan {
+    let scan = scan_once()?;
+    if scan_once()? != scan {
         bail!("the partition is still changing");
     }
     Ok(scan)
@@ -39,22 +39,22 @@ pub fn partition(nodes: &[i32], topic: &str, p: i32, pass: u32) -> Result<Scan> 
 
 /// Appends the records from `from` on that are not aborted, and returns the next offset to fetch.
 fn committed_rows(response: PartitionData, from: Offset, rows: &mut Vec<Row>) -> Result<Offset> {
-    let mut ahead = response.aborted_transactions.unwrap_or_default();
-    let mut aborted = HashSet::new();
+    let mut aborted_ahead = response.aborted_transactions.unwrap_or_default();
+    let mut aborting_producers = HashSet::new();
     let mut next = from;
     // The last batch may be cut off.
     for batch in RecordBatches::new(response.records.unwrap_or_default().into_bytes()).map_while(Result::ok) {
         batch.check()?;
         let header = batch.header();
-        let begun = ahead.extract_if(.., |transaction| transaction.first_offset <= header.last_offset());
-        aborted.extend(begun.map(|transaction| transaction.producer_id));
-        let is_aborted = header.is_transactional() && aborted.contains(&header.producer_id);
+        let begun = aborted_ahead.extract_if(.., |transaction| transaction.first_offset <= header.last_offset());
+        aborting_producers.extend(begun.map(|transaction| transaction.producer_id));
+        let is_aborted = header.is_transactional() && aborting_producers.contains(&header.producer_id);
         for record in batch.records(RECORD_BYTES_MAX)? {
             let record = record?;
             let key = record.key.as_deref().unwrap_or_default();
             if header.is_control() {
                 if ControlRecordType::from_key(key) == Some(ControlRecordType::Abort) {
-                    aborted.remove(&header.producer_id);
+                    aborting_producers.remove(&header.producer_id);
                 }
             } else if !is_aborted && record.offset >= from {
                 rows.push((record.offset, reader::value(key), record.value.as_deref().map(reader::value)));
@@ -70,7 +70,8 @@ pub fn unfinished(nodes: &[i32]) -> Result<Vec<String>> {
     let request = ListTransactionsRequest::default();
     let mut open = Vec::new();
     for node in nodes {
-        let response = reader::any(&[*node], |wire, deadline| wire.request(&request, LIST_TRANSACTIONS, deadline))?;
+        let response =
+            reader::any(&[*node], |wire, deadline| wire.request(&request, LIST_TRANSACTIONS_VERSION, deadline))?;
         if response.error_code != 0 {
             bail!("listing the transactions of node {node}: {}", explain(response.error_code));
         }

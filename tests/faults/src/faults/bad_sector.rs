@@ -26,7 +26,8 @@ struct BadSector {
     control: PathBuf,
     ledger: Ledger,
     /// The node's counts of unreadable sectors and of repaired batches before the fault.
-    before: (u64, u64),
+    unreadable_before: u64,
+    repaired_before: u64,
     detail: String,
 }
 
@@ -43,7 +44,7 @@ pub fn kinds() -> Vec<Kind> {
 fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let node = world.target(Target::Leader)?;
     let control = world.sectors.file(node)?;
-    let before = counts(node)?;
+    let (unreadable_before, repaired_before) = counts(node)?;
     // The workloads' batches are either small enough for the index, or may be deleted at any time.
     let mut replicas = world.free();
     replicas.sort_by_key(|replica| *replica != node);
@@ -51,6 +52,7 @@ fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     ledger.write(world, 3, RECORD_BYTES)?;
     let (segment, position) = Ledger::locate(&world.nodes.data_of(node), "journal", ledger.acknowledged[1].1)?;
     let sector = position / SECTOR + 1;
+    // The fields of `struct sectors` from byte 16 on: first sector, end, stride, and the path.
     let range = [sector, sector + 1, 1].map(u64::to_ne_bytes).concat();
     let settings = [&range, segment.as_os_str().as_bytes(), &[0]].concat();
     OpenOptions::new().write(true).open(&control)?.write_all_at(&settings, 16)?;
@@ -59,7 +61,7 @@ fn inject(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     // Consumers may never read the batch from disk.
     http::post(nodes::admin(node), "/admin/v1/scrub", "{}", WAIT_TIMEOUT)?;
     let detail = format!("{}: sector {sector} of {}", world.role(node), damage::named(&segment));
-    Ok(Box::new(BadSector { node, control, ledger, before, detail }))
+    Ok(Box::new(BadSector { node, control, ledger, unreadable_before, repaired_before, detail }))
 }
 
 fn counts(node: i32) -> Result<(u64, u64)> {
@@ -78,13 +80,13 @@ impl Active for BadSector {
     fn effect(&mut self, world: &mut World) -> Result<Option<String>> {
         let end = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < end {
-            // In a mixture, the node may be down.
+            // A second, concurrent fault may have stopped the node.
             if let Ok((unreadable, repaired)) = counts(self.node)
-                && unreadable > self.before.0
-                && repaired > self.before.1
+                && unreadable > self.unreadable_before
+                && repaired > self.repaired_before
                 && nodes::counter(self.node, DAMAGED).is_ok_and(|damaged| damaged == 0)
             {
-                return Ok(Some(format!("{} batches repaired", repaired - self.before.1)));
+                return Ok(Some(format!("{} batches repaired", repaired - self.repaired_before)));
             }
             // A scrub that was already running may have passed the sector before it failed.
             let _ = http::post(nodes::admin(self.node), "/admin/v1/scrub", "{}", POLL_INTERVAL * 5);

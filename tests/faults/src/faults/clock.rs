@@ -17,8 +17,10 @@ const STROBE: Duration = Duration::from_millis(150);
 
 struct WrongClock {
     file: PathBuf,
+    /// The library's count before the fault.
     before: u64,
     detail: String,
+    /// The stop flag and the thread that make the clock jump back and forth.
     strobe: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
 }
 

@@ -18,6 +18,7 @@ pub const CLONE_HOST: Port = Port::Clients(2);
 struct Cloned {
     node: i32,
     detail: String,
+    /// Whether the clone advertises its own address instead of the original's.
     has_moved: bool,
     process: Processes,
     journal: Journal,

@@ -8,6 +8,9 @@
 //! one that ends it.
 //!
 //! The stores are small, so the power fails before they have stored any progress.
+//!
+//! An extent holds a partition's consecutive batches. To sort is to copy the interleaved batches of
+//! the journal into extents.
 
 use super::filler::{self, Filler};
 use super::sorting::{SORTED, while_filling};
@@ -67,7 +70,7 @@ fn inject(world: &mut World, mut fillers: Vec<Filler>) -> Result<Box<dyn Active>
         world.stop.check()?;
     }
     let nodes = world.nodes.ids();
-    let switch = power::PreparedPowerLoss::new(world, nodes.clone())?;
+    let power_loss = power::PreparedPowerLoss::new(world, nodes.clone())?;
     let mut stores = read_stores(world)?;
     ensure!(stores.iter().all(|store| !store.has_begun), "ROOKERY_OLD must be below metadata.version 7");
     retry_on_nodes(&nodes, &world.stop, |node| {
@@ -78,7 +81,7 @@ fn inject(world: &mut World, mut fillers: Vec<Filler>) -> Result<Box<dyn Active>
         world.stop.sleep(POLL_INTERVAL)?;
         stores.iter_mut().try_for_each(Store::update)?;
     }
-    let off = switch.off(world)?;
+    let off = power_loss.off(world)?;
     let converting = read_stores(world)?.into_iter().filter(Store::is_converting).map(|store| store.node).collect();
     Ok(Box::new(Interrupted { off, fillers, converting }))
 }
@@ -121,6 +124,7 @@ impl Store {
             for commit in journal::commits(&segment, *position) {
                 let mut changes = vec![0; usize::try_from(commit.changes.end - commit.changes.start)?];
                 let Ok(()) = segment.read_exact_at(&mut changes, commit.changes.start) else { break };
+                // A RocksDB write batch starts with an 8-byte sequence number.
                 self.has_begun |= changes.get(8..).is_some_and(|rest| rest.starts_with(BEGINS));
                 self.has_ended |= self.has_begun && changes.windows(ENDS.len()).any(|bytes| bytes == ENDS);
                 *position = commit.begin;

@@ -8,6 +8,9 @@
 //! | a bit in it is flipped | corrects the bit and reports it; nothing is missing |
 //! | bits flipped in a table, a sealed segment and all sorted files | never serves them; an operator replaces the node |
 //! | the newest write-ahead log of the metadata log is truncated | sets that log aside, and rebuilds it from the other voters |
+//!
+//! The journal holds the record batches of all partitions, and RocksDB tables index it. The file
+//! `sync.mark` names a synced commit of the journal, so that a node can detect lost data.
 
 use super::{Active, Kind, Need, Target, World, journal, power, wiped};
 use crate::cluster::Cluster;
@@ -31,7 +34,7 @@ const LOGS_WITHIN: Duration = Duration::from_secs(60);
 const LEADS_WITHIN: Duration = Duration::from_secs(20);
 
 /// The wait for a synced commit in the newest segment.
-const MARKS_WITHIN: Duration = Duration::from_secs(30);
+const SYNC_MARK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The size of a RocksDB table block in bytes.
@@ -72,11 +75,11 @@ pub fn kinds() -> Vec<Kind> {
             if then == Reaction::NeedsReplacement {
                 flush_to_tables(world, node)?;
             }
-            let switch = power::PreparedPowerLoss::new(world, vec![node])?;
+            let power_loss = power::PreparedPowerLoss::new(world, vec![node])?;
             if matches!(then, Reaction::Logs(_)) {
                 pause_with_marked_segment(world, node)?;
             }
-            let off = switch.off(world)?;
+            let off = power_loss.off(world)?;
             let edit = match edit(&world.disks.of(node)?.data(), &mut world.random) {
                 Ok(edit) => edit,
                 Err(error) => {
@@ -190,7 +193,7 @@ fn marked_position(data: &Path) -> Result<u64> {
 /// begun may be empty, hold only recycled records, or be ahead of `sync.mark`.
 fn pause_with_marked_segment(world: &mut World, node: i32) -> Result<()> {
     let data = world.nodes.data_of(node);
-    let end = Instant::now() + MARKS_WITHIN;
+    let end = Instant::now() + SYNC_MARK_TIMEOUT;
     while Instant::now() < end {
         let is_marked = marked_position(&data).is_ok();
         // Lets the node sync a mark that it has just written.
@@ -204,7 +207,7 @@ fn pause_with_marked_segment(world: &mut World, node: i32) -> Result<()> {
             world.nodes.signal(node, Signal::CONT)?;
         }
     }
-    bail!("node {node} marked no commit of its newest segment within {} s", MARKS_WITHIN.as_secs())
+    bail!("node {node} marked no commit of its newest segment within {} s", SYNC_MARK_TIMEOUT.as_secs())
 }
 
 fn largest_table(database: &Path) -> Result<PathBuf> {
@@ -218,7 +221,7 @@ fn flush_to_tables(world: &mut World, node: i32) -> Result<()> {
     world.nodes.signal(node, Signal::TERM)?;
     world.nodes.wait(node)?;
     world.nodes.start(&world.lab, node)?;
-    // In a mixture there may be no majority.
+    // Under a second, concurrent fault there may be no majority.
     world.nodes.wait_ready(node, LEADS_WITHIN, &world.stop)?;
     Ok(())
 }

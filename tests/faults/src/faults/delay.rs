@@ -51,7 +51,7 @@ struct DelayedLink {
 
 /// A fixed delay, jitter, and reordering.
 pub fn kinds() -> Vec<Kind> {
-    let of = |name, about, target, most: std::ops::Range<u64>, even: bool, reorder: bool| Kind {
+    let of = |name, about, target, most: std::ops::Range<u64>, is_fixed: bool, reorder: bool| Kind {
         name,
         group: "delay",
         about,
@@ -61,7 +61,7 @@ pub fn kinds() -> Vec<Kind> {
             let role = world.role(node);
             let most = world.random.random_range(most.clone());
             // The delay is at least a few milliseconds, so that its effect can be confirmed.
-            let least = if even { most } else { 4 };
+            let least = if is_fixed { most } else { 4 };
             world.nodes.mark(node, name);
             let order = if reorder { Order::Any } else { Order::Kept };
             let delay = Delay { least, most, order, one_way: false };

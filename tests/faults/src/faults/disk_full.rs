@@ -112,7 +112,7 @@ impl Active for FullDisks {
             if let Some(reasons) = self.nodes.iter().map(reported_reason).collect::<Result<Option<Vec<&str>>>>()? {
                 return Ok(Some(format!("not ready: {}", reasons.join(", "))));
             }
-            // A node that holds deleted records frees their space, which can end the shortage.
+            // The node may have freed the space of deleted records, so fill the disk again.
             for (id, file) in self.nodes.iter().zip(&self.files) {
                 let disk = world.disks.of(*id)?;
                 fill_until(disk, file, (self.left)(disk))?;

@@ -3,8 +3,8 @@
 //!
 //! Needs cgroup v1 with `blkio`, or cgroup v2 where the root group already delegates `io`.
 //!
-//! Only a node's first slow-disk mark has to end by itself. The harness ends later ones, which can
-//! last 16 minutes.
+//! A node that detects the slowness marks its disk as slow for a while. Only its first mark has to
+//! end by itself. The harness ends later ones, which can last 16 minutes.
 
 use super::{Active, Kind, Need, Target, World, retry_on_nodes};
 use crate::cluster::Cluster;
@@ -39,8 +39,8 @@ impl Throttle {
                     root.join(file).exists().then_some(Throttle { root, file, limit: |disk, n| format!("{disk} {n}") })
                 }
                 "cgroup2" => {
-                    let handed_on = fs::read_to_string(root.join("cgroup.subtree_control")).ok()?;
-                    let has_io = handed_on.split_whitespace().any(|c| c == "io");
+                    let delegated = fs::read_to_string(root.join("cgroup.subtree_control")).ok()?;
+                    let has_io = delegated.split_whitespace().any(|c| c == "io");
                     has_io.then_some(Throttle { root, file: "io.max", limit: |disk, n| format!("{disk} wiops={n}") })
                 }
                 _ => None,

@@ -67,7 +67,7 @@ fn record(value: Value, bytes: usize) -> Result<(Value, RecordBatch)> {
 }
 
 impl Filler {
-    /// The caller puts the connection back unless it has failed.
+    /// Takes or opens the connection to the node. The caller puts it back unless it has failed.
     fn take_wire(&mut self, deadline: Instant) -> Result<Wire> {
         self.wire.take().map_or_else(|| Wire::open(address(self.node), deadline), Ok)
     }

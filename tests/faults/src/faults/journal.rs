@@ -11,6 +11,7 @@ const SECTOR: usize = 4096;
 
 /// One record of a segment.
 pub struct Commit {
+    /// Equal in consecutive commits, which tells them from a recycled file's old content.
     salt: u64,
     /// Counts the commits of the store.
     pub number: u64,
@@ -49,7 +50,8 @@ pub fn commits(segment: &File, begin: u64) -> Vec<Commit> {
 /// The commit that `sync.mark` names. A node cannot detect the loss of all later ones.
 pub fn marked_commit(data: &Path) -> Result<u64> {
     let mark = fs::read(data.join("sync.mark"))?;
-    // Each slot has a magic number, a counter and a commit.
+    // Each slot has a magic number, a counter and a commit, of 8 bytes each. The highest counter
+    // wins.
     let newest = mark.chunks(SECTOR).filter_map(|slot| slot.get(8..24)).max();
     Ok(newest.map_or(0, |slot| big_endian(&slot[8..])))
 }

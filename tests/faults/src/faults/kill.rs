@@ -47,7 +47,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// Kills the nodes, and holds them until the fault is healed.
+/// Kills the nodes. Until the fault is healed, `world.held` keeps other faults away from them.
 pub fn kill(world: &mut World, nodes: Vec<i32>) -> Result<Box<dyn Active>> {
     let roles: Vec<String> = nodes.iter().map(|id| world.role(*id)).collect();
     for id in &nodes {

@@ -23,8 +23,8 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 pub const GROUP: &str = "log-dirs";
-const DESCRIBE_LOG_DIRS: i16 = 4;
-const ALTER_REPLICA_LOG_DIRS: i16 = 2;
+const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
+const ALTER_REPLICA_LOG_DIRS_VERSION: i16 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With fewer unfinished moves, all of them might end before the node stops.
 const UNFINISHED_MIN: usize = 3;
@@ -66,9 +66,9 @@ pub fn kinds() -> Vec<Kind> {
             Ok(Box::new(Interrupted { node, fault: kill::kill(world, vec![node])?, evidence }))
         }),
         of("dir-move-power", "power loss of a leader during such moves", |world, node| {
-            let switch = power::PreparedPowerLoss::new(world, vec![node])?;
+            let power_loss = power::PreparedPowerLoss::new(world, vec![node])?;
             let evidence = await_move(world, node)?;
-            Ok(Box::new(Interrupted { node, fault: Box::new(switch.off(world)?), evidence }))
+            Ok(Box::new(Interrupted { node, fault: Box::new(power_loss.off(world)?), evidence }))
         }),
     ]
 }
@@ -77,7 +77,7 @@ pub fn kinds() -> Vec<Kind> {
 fn describe(node: i32) -> Result<Vec<DescribeLogDirsResult>> {
     let request = DescribeLogDirsRequest { topics: None };
     let mut directories =
-        reader::any(&[node], |wire, deadline| wire.request(&request, DESCRIBE_LOG_DIRS, deadline))?.results;
+        reader::any(&[node], |wire, deadline| wire.request(&request, DESCRIBE_LOG_DIRS_VERSION, deadline))?.results;
     ensure!(directories.len() == 2, "node {node} has {} log directories", directories.len());
     for directory in &mut directories {
         directory.topics.retain(|topic| !topic.name.starts_with(PREFIX));
@@ -108,7 +108,8 @@ fn request_layout(node: i32, direction: ChangeDirection) -> Result<Vec<String>> 
         }
     }
     let request = AlterReplicaLogDirsRequest { dirs };
-    let response = reader::any(&[node], |wire, deadline| wire.request(&request, ALTER_REPLICA_LOG_DIRS, deadline))?;
+    let response =
+        reader::any(&[node], |wire, deadline| wire.request(&request, ALTER_REPLICA_LOG_DIRS_VERSION, deadline))?;
     for result in response.results.iter().flat_map(|topic| &topic.partitions) {
         ensure!(result.error_code == 0, "moving a replica of node {node}: {}", explain(result.error_code));
     }
@@ -188,8 +189,11 @@ impl Active for Interrupted {
 /// How a failed disk returns.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Recovery {
+    /// Its syncs work again, and the node keeps running.
     Reopened,
+    /// The node restarts with the disk's old logs.
     Repaired,
+    /// The node restarts with an empty disk.
     Replaced,
 }
 

@@ -60,7 +60,7 @@ impl Active for MajorityLost {
         for node in [joining, emptied] {
             retry_on_nodes(&[survivor], &world.stop, |via| change_voters(&binary, "add", node, via))?;
         }
-        // Finishing ends the automatic elections.
+        // `--finish` ends the recovery's automatic leader elections, so wait for them first.
         world.nodes.await_healthy(&world.stop)?;
         retry_on_nodes(&[survivor], &world.stop, |via| {
             operate(&binary, &["quorum", "recover", "--finish", "--yes", "--http", &admin_url(via)])

@@ -1,9 +1,12 @@
 //! The faults, one file per family. Each fault can inject itself, heal itself, and confirm that it
 //! took effect.
 //!
-//! In: the [`World`] of a run. Out: changes to processes, network links, disks and files. This
-//! module does not decide when faults happen ([`schedule`](crate::schedule)) or judge what clients
-//! observe ([`checkers`](crate::checkers)).
+//! A fault changes the processes, network links, disks and files of a run's [`World`]. In each
+//! file's header, "Seen by" names the evidence that it took effect. A mixture is two faults at
+//! once, and the victim is the node that a fault hits.
+//!
+//! This module does not decide when faults happen ([`schedule`](crate::schedule)) or judge what
+//! clients observe ([`checkers`](crate::checkers)).
 
 mod bad_sector;
 mod balancer;
@@ -280,6 +283,7 @@ impl Kind {
     }
 }
 
+/// A fault that is injected and not yet healed.
 pub trait Active {
     /// Describes the affected nodes and the fault's parameters.
     fn detail(&self) -> String;

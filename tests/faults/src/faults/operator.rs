@@ -15,6 +15,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two attempts, and between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
 
+/// `Away` takes the replicas or the vote from the node, and `Back` restores them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ChangeDirection {
     Away,
@@ -43,11 +44,11 @@ pub fn alternate(
 ) -> Result<Box<dyn Active>> {
     let (detail, nodes, change): (_, _, Change) = (world.role(node), world.nodes.ids(), Arc::new(change));
     let seen = retry_on_nodes(&nodes, &world.stop, |via| change(ChangeDirection::Away, via))?;
-    let ((keep_alive, goes_on), (changed, changes)) = (mpsc::channel(), mpsc::channel());
+    let ((keep_alive, keep_running), (changed, changes)) = (mpsc::channel(), mpsc::channel());
     let again = Arc::clone(&change);
     let thread = std::thread::spawn(move || {
         let mut direction = ChangeDirection::Back;
-        let paused = |_: &i32| goes_on.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout);
+        let paused = |_: &i32| keep_running.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout);
         for via in nodes.into_iter().cycle().take_while(paused) {
             if again(direction, via).is_ok() && changed.send(()).is_ok() {
                 direction =

@@ -51,7 +51,7 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// Cuts the power and mounts the disks again. The nodes are held until they are started.
+/// Cuts the power and mounts the disks again. Other faults avoid the nodes until they start.
 pub fn off(world: &mut World, nodes: Vec<i32>) -> Result<PowerLoss> {
     PreparedPowerLoss::new(world, nodes)?.off(world)
 }
@@ -96,6 +96,7 @@ impl PreparedPowerLoss {
             for disk in world.disks_of(*id)? {
                 disk.unmount()?;
                 disk.mount()?;
+                // `power.py` wrote to this file just before the power loss, without a sync.
                 let unsynced = disk.mount.join("unsynced");
                 lost_unsynced &= !fs::read(&unsynced).is_ok_and(|found| found.contains(&b'x'));
                 if unsynced.exists() {

@@ -17,9 +17,8 @@ pub const GROUP: &str = "reassign";
 /// Longer than a fault lasts, so that no request is abandoned in flight.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The API versions of the requests.
-const ALTER: i16 = 0;
-const LIST: i16 = 0;
+const ALTER_VERSION: i16 = 0;
+const LIST_VERSION: i16 = 0;
 
 /// Reassignments away from a leader or from the active controller.
 pub fn kinds() -> Vec<Kind> {
@@ -67,12 +66,12 @@ pub(super) fn move_to(nodes: &[i32], via: i32) -> Result<String> {
         ReassignableTopic { name: topic.name.clone().unwrap_or_default(), partitions }
     });
     let request = AlterPartitionReassignmentsRequest { topics: topics.collect(), ..Default::default() };
-    let response = wire.request(&request, ALTER, deadline)?;
+    let response = wire.request(&request, ALTER_VERSION, deadline)?;
     let of_partitions = response.responses.iter().flat_map(|t| &t.partitions).map(|p| p.error_code);
     if let Some(code) = of_partitions.chain([response.error_code]).find(|code| *code != 0) {
         bail!("{}", explain(code));
     }
-    let moving = wire.request(&ListPartitionReassignmentsRequest::default(), LIST, deadline)?.topics;
+    let moving = wire.request(&ListPartitionReassignmentsRequest::default(), LIST_VERSION, deadline)?.topics;
     if let Some(topic) = moving.iter().find(|topic| !topic.name.starts_with(PREFIX)) {
         bail!("replicas of {} are still moving", topic.name);
     }

@@ -59,9 +59,9 @@ fn inject(world: &mut World, nodes: &[i32], fillers: Vec<Filler>) -> Result<Box<
         victims.push(Victim { filler, segments, checks: 0 });
     }
     for _ in 0..ATTEMPTS {
-        let switch = power::PreparedPowerLoss::new(world, nodes.to_vec())?;
+        let power_loss = power::PreparedPowerLoss::new(world, nodes.to_vec())?;
         fill_until_recycled(world, &mut victims)?;
-        let off = switch.off(world)?;
+        let off = power_loss.off(world)?;
         let evidence = victims.iter_mut().map(|victim| {
             let recycled = victim.segments.recycled()?;
             Ok(recycled.map(|recycled| format!("node {}: {recycled}", victim.filler.node)))

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Restarted {
+    /// How each node exited, for the report.
     left: Vec<String>,
+    /// Whether all exited with code 0.
     clean: bool,
 }
 

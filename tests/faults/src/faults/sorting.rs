@@ -1,4 +1,5 @@
-//! Power loss or a full disk while a node sorts small batches into extents.
+//! Power loss or a full disk while a node sorts small batches into extents: it copies a chunk of
+//! the journal, where partitions interleave, into a `*.moved` file, grouped by partition.
 //!
 //! A [filler](super::filler) writes interleaved batches until a victim sorts. The clients' batches
 //! of the same retention class go into the same chunk. Afterwards the sort has to resume, and the
@@ -94,9 +95,9 @@ pub fn while_filling<T>(fillers: &mut [Filler], work: impl FnOnce() -> T) -> T {
 }
 
 fn cut_power(world: &mut World, nodes: &[i32]) -> Result<Option<(Box<dyn Active>, Sort)>> {
-    let switch = power::PreparedPowerLoss::new(world, nodes.to_vec())?;
+    let power_loss = power::PreparedPowerLoss::new(world, nodes.to_vec())?;
     let Some(mut sort) = await_sort(world, nodes)? else { return Ok(None) };
-    let off = switch.off(world)?;
+    let off = power_loss.off(world)?;
     sort.evidence += &format!(", {} after the power loss", fs::metadata(&sort.file).map_or(0, |file| file.len()));
     // The restart resets the counter.
     sort.sorted = 0;

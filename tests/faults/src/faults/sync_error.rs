@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 struct FailingSyncs {
     file: PathBuf,
+    /// The library's count of failed syncs before the fault.
     before: u64,
     detail: String,
 }

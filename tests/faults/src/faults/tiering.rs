@@ -148,7 +148,7 @@ pub fn restore_cluster(world: &mut World) -> Result<()> {
     for node in others {
         retry_on_nodes(&[first], &world.stop, |via| change_voters(&binary, "add", *node, via))?;
     }
-    // Finishing ends the automatic elections.
+    // `--finish` ends the recovery's automatic leader elections, so wait for them first.
     world.nodes.await_healthy(&world.stop)?;
     retry_on_nodes(&[first], &world.stop, |via| {
         operate(&binary, &["quorum", "recover", "--finish", "--yes", "--http", &admin_url(via)])

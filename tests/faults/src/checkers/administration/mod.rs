@@ -1,5 +1,8 @@
 //! The safety anomalies of the [administration workload](crate::administration). A lack of progress
 //! is [`stuck`](super::stuck).
+//!
+//! In the history, `p` is a partition, `o` an offset, `v` a record's unique value and `t` a time. A
+//! final read is one after all faults are healed.
 
 #[cfg(test)]
 mod tests;
@@ -78,8 +81,9 @@ pub fn returned(facts: &Facts<'_>) -> Vec<(Time, String)> {
             return Some(format!("serves a fetch below its log start, {}", log.offsets.start));
         }
         let (t, deletion) = ledger.deletions.iter().find(|(t, deletion)| {
-            let binds = deletion.confirmed.is_some_and(|c| c.in_sync >= MIN_IN_SYNC && c.epoch <= log.epoch);
-            binds && *t < log.since && log.offsets.start < deletion.o && deletion.partition == log.partition
+            // A leader of an earlier epoch may have missed the deletion.
+            let is_binding = deletion.confirmed.is_some_and(|c| c.in_sync >= MIN_IN_SYNC && c.epoch <= log.epoch);
+            is_binding && *t < log.since && log.offsets.start < deletion.o && deletion.partition == log.partition
         })?;
         Some(format!("starts at {}, but the deletion up to {} was confirmed at {t}", log.offsets.start, deletion.o))
     })

@@ -1,5 +1,9 @@
 //! The safety anomalies of the [mirror workload](crate::mirror). A copy or promotion that stalls is
 //! [`stuck`](super::stuck).
+//!
+//! The cluster under test ("local", "here") copies topics from a source cluster. A promotion makes
+//! a set of two topics writable here: it fences the source, which then refuses writes to them, and
+//! switches, which is the point of no return. `o` is an offset, and `v` a value.
 
 #[cfg(test)]
 mod tests;

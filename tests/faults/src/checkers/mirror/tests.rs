@@ -1,4 +1,7 @@
 //! Tests the mirror checkers on small histories.
+//!
+//! A promotion moves the writes of a set of two topics from the source cluster to the copy. Rows
+//! are (offset, value), and `w0/1` is how a report shows the value 1.
 
 use super::*;
 use crate::checkers::testing::HistoryBuilder;

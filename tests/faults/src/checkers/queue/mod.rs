@@ -3,6 +3,9 @@
 //! A response can be delayed for any time, and a failover ends locks without notice. So two
 //! consumers may both believe that they hold a record, and a delivery may arrive after the record
 //! was accepted. So the rules compare only disjoint intervals ([`RecordHistory::locks`]).
+//!
+//! A receipt is the token with which an HTTP consumer acknowledges a delivery. A member is a Kafka
+//! share consumer, which has none. A redrive makes a group deliver dead-lettered records again.
 
 #[cfg(test)]
 mod tests;

@@ -48,6 +48,7 @@ fn committed_delivery(during: Range<Time>) -> Delivery {
 }
 
 impl Delivery {
+    /// Adds an acknowledgement, sent at `at`, whose outcome is unknown.
     fn unknown(self, action: Action, at: Time) -> Self {
         Self { ack: Some(Acknowledgement { action, since: at * MILLISECOND, confirmed: None }), ..self }
     }
@@ -61,15 +62,14 @@ impl Delivery {
         Self { renewal: Some(Renewal { since: at * MILLISECOND, confirmed: (at + 1) * MILLISECOND }), ..self }
     }
 
+    /// A delivery to a Kafka share consumer, which has no receipt and no known request time.
     fn by_member(self) -> Self {
         Self { since: 0, has_receipt: false, ..self }
     }
 }
 
 fn history_with<const N: usize>(deliveries: [Delivery; N]) -> HistoryBuilder {
-    deliveries
-        .into_iter()
-        .fold(HistoryBuilder::default(), |history_with, delivery| history_with.queue(Event::Delivery(delivery)))
+    deliveries.into_iter().fold(HistoryBuilder::default(), |builder, delivery| builder.queue(Event::Delivery(delivery)))
 }
 
 impl HistoryBuilder {
@@ -77,10 +77,12 @@ impl HistoryBuilder {
         self.by("http", Op::Queue(event))
     }
 
+    /// Sends the value 0 with a header that delays it until `at`.
     fn due(self, at: Time) -> Self {
         self.queue(Event::Send { v: 0, due: at * MILLISECOND, has_delay_header: true })
     }
 
+    /// The final read finds the offsets below `log_end`, and these dead letters of `ORDERED`.
     fn ends(self, log_end: Offset, letters: &[Stored]) -> Self {
         self.queue(Event::Log { records: (0..log_end).map(record).collect() })
             .queue(Event::DeadLetters { group: ORDERED.into(), records: letters.to_vec() })
@@ -245,7 +247,7 @@ fn a_renewed_lock_lasts_until_it_expires_or_is_acknowledged() {
     let with = |ack, other| {
         history_with([delivered(0, 1..2).renewed(3000).unknown(Accept, ack), delivered(0, other)]).written_around(0)
     };
-    let ignored = |history_with: HistoryBuilder| history_with.found(super::renewal_ignored).len();
+    let ignored = |builder: HistoryBuilder| builder.found(super::renewal_ignored).len();
     assert_eq!(ignored(with(6000, 4000..5000)), 1);
     assert_eq!(ignored(with(9000, 4000..expires - 10)), 1);
     assert_eq!(ignored(with(9000, 4000..expires)), 0);
@@ -352,8 +354,8 @@ fn a_run_without_a_confirmed_redrive_is_invalid() {
 
 #[test]
 fn a_run_without_both_a_commit_and_an_abort_is_invalid() {
-    let ended = |history_with: HistoryBuilder, commit| {
-        history_with.decided(commit, 1).queue(Event::Ended { values: 0..1 }).ends_committed(!commit, 0)
+    let ended = |builder: HistoryBuilder, commit| {
+        builder.decided(commit, 1).queue(Event::Ended { values: 0..1 }).ends_committed(!commit, 0)
     };
     let committed = || ended(history_with([committed_delivery(5..6)]), true);
     let aborted = || ended(history_with([]), false);

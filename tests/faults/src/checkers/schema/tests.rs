@@ -1,4 +1,6 @@
 //! Tests the schema checkers on small histories.
+//!
+//! A schema is identified by a number, and `w0/7` is how a report shows the number 7.
 
 use super::*;
 use crate::checkers::testing::HistoryBuilder;

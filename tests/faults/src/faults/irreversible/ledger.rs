@@ -25,7 +25,7 @@ pub struct Account {
     /// The acknowledged records, except those that an operator has deleted or rolled back.
     pub acknowledged: Vec<(Offset, Value)>,
     pub readable: BTreeSet<(Offset, Value)>,
-    /// The records in the saved tails of all nodes.
+    /// The records in the saved tails of all nodes: files with what a node cut from its logs.
     pub saved: BTreeSet<(Offset, Value)>,
     /// The offsets that the injected damage may have hit.
     pub damaged: Range<Offset>,
@@ -92,10 +92,12 @@ impl Account {
     }
 }
 
+/// A fault's own topic, and the records that it has acknowledged.
 pub struct Ledger {
     pub topic: String,
     pub acknowledged: Vec<(Offset, Value)>,
-    /// For each of those, its batch's length and CRC, with which its location in the index ends.
+    /// For each of those, its batch's length and CRC. The batch's index entry ends with these
+    /// bytes, so a search for them finds it.
     location_ends: Vec<Vec<u8>>,
     journal: Journal,
 }
@@ -175,6 +177,7 @@ impl Ledger {
         })
     }
 
+    /// Waits until `holds` is true of the partition's metadata. `what` names the condition.
     pub fn until(&self, world: &World, what: &str, holds: impl Fn(&MetadataResponsePartition) -> bool) -> Result<()> {
         retry_on_nodes(&world.free(), &world.stop, |via| {
             let (_, topic) = reader::describe(&[via], &self.topic)?;

@@ -26,9 +26,9 @@ use std::time::Duration;
 
 /// The name of this fault group. Its faults need all other nodes healthy.
 pub const GROUP: &str = "irreversible";
-/// A ledger of such records is too small to be sorted.
+/// So small that the node does not move a fault's records out of the journal.
 const RECORD_BYTES: usize = 100;
-/// More locations than a block of the index and a sector hold together.
+/// More index entries than a block of the index and a sector hold together.
 const BLOCK_RECORDS: Offset = 170;
 /// The damaged range to pass to [`Ledger::account`] if every record must survive.
 pub const NO_DAMAGE: Range<Offset> = 0..0;
@@ -36,6 +36,7 @@ const HOUR_NANOS: i64 = 3_600_000_000_000;
 /// Longer than the default `log.retention.check.interval.ms`.
 const RETENTION_PASS: Duration = Duration::from_secs(12);
 
+/// An active fault whose evidence is already known, and which a closure heals.
 struct Situation<F> {
     detail: String,
     effect: Option<String>,
@@ -89,6 +90,7 @@ fn draw_nodes(world: &mut World) -> Result<[i32; 3]> {
     Ok([victim, victim % NODES + 1, (victim + 1) % NODES + 1])
 }
 
+/// Pauses a sole replica, elects an empty one uncleanly, and resumes the first when healed.
 fn replace(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let [paused, successor, _] = draw_nodes(world)?;
     let detail = world.role(paused);
@@ -116,6 +118,7 @@ fn replace(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     }))
 }
 
+/// Kills one of two replicas, damages the other's index, and adds a replica that copies from it.
 fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let [survivor, dead, third] = draw_nodes(world)?;
     // No workload has this retention class, so the damaged table holds only this topic.

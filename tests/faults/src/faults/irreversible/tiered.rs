@@ -1,4 +1,7 @@
 //! Faults after which the bucket differs from a node's record of it.
+//!
+//! The bucket is the object store of tiered storage. A periodic sweep deletes a superseded
+//! manifest, a partition's list of segments, once it is older than the restore window.
 
 use super::ledger::Ledger;
 use super::{NO_DAMAGE, RECORD_BYTES, draw_nodes, situation};
@@ -13,6 +16,7 @@ use rand::seq::IndexedRandom;
 /// A run with this fault ends with [`restore_old_backups`].
 pub const OLD_BACKUP: &str = "old-backup";
 
+/// Deletes an uploaded segment from the bucket while the nodes still have its records.
 pub(super) fn lose(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let nodes = draw_nodes(world)?;
     // Many sweeps pass within the local retention.
@@ -29,7 +33,7 @@ pub(super) fn lose(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     Ok(situation(key.clone(), effect, move |world| finish(world, ledger)))
 }
 
-/// Under load, only a sole replica can return to its backup.
+/// Restores one node from an old backup. The topic has no other replica.
 pub(super) fn roll_back(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let [node, ..] = draw_nodes(world)?;
     let detail = world.role(node);
