@@ -132,9 +132,9 @@ impl Call for ReadEnd {
     const RPC: Rpc<Self, i64> = Rpc::new(Lane::Replication, kind::SCHEMAS_END);
     const TIMEOUT: Duration = Duration::from_secs(2);
 
-    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<i64, PeerError>> {
+    fn serve(self, registry: &Registry) -> BoxFuture<'_, Result<i64, PeerError>> {
         Box::pin(ready(
-            on.parts.replica(self.route).and_then(|replica| committed_end(&replica, self.route.leader_epoch)),
+            registry.parts.replica(self.route).and_then(|replica| committed_end(&replica, self.route.leader_epoch)),
         ))
     }
 }
@@ -149,10 +149,10 @@ impl Call for ReadPartitionEpoch {
     const RPC: Rpc<Self, Self::Response> = Rpc::new(Lane::Replication, kind::SCHEMAS_PARTITION_EPOCH);
     const TIMEOUT: Duration = Duration::from_millis(200);
 
-    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
+    fn serve(self, registry: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
         // Until it has applied its registration, a restarted broker may have forgotten an election.
-        let is_registered = on.parts.replicas.manager().is_some_and(|replicas| replicas.has_own_registration());
-        let image = on.parts.image();
+        let is_registered = registry.parts.replicas.manager().is_some_and(|replicas| replicas.has_own_registration());
+        let image = registry.parts.image();
         let state = image.partition(self.partition).filter(|_| is_registered);
         Box::pin(ready(Ok(state.map(|state| state.partition_epoch))))
     }

@@ -129,12 +129,14 @@ impl Registry {
             let request = WriteChange { route, change: change.clone(), tenant: tenant.clone() };
             let response = timeout_at(deadline, self.call_leader(route, request)).await;
             drop(slot);
+            // From the outside in: the timeout, the call to the writer, and the writer's decision.
             match response {
                 Ok(Ok(Ok(Written { outcome, end }))) => {
                     let _ = timeout(LOCAL_APPLY_MAX, self.parts.while_on(route, self.reader.reach(route, end))).await;
                     return Ok(outcome);
                 }
                 Ok(Ok(Err(error))) => {
+                    // An earlier attempt without a response may have done the deletion.
                     return if_gone.filter(|_| failure.is_some() && error.status() == 404).ok_or(error);
                 }
                 Ok(Err(cause)) => failure = Some(cause),

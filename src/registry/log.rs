@@ -67,9 +67,9 @@ impl Call for ReadLog {
     const RPC: Rpc<Self, FetchedBatches> = Rpc::repeatable(Lane::Replication, kind::SCHEMAS_LOG);
     const TIMEOUT: Duration = Duration::from_secs(10);
 
-    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<FetchedBatches, PeerError>> {
+    fn serve(self, registry: &Registry) -> BoxFuture<'_, Result<FetchedBatches, PeerError>> {
         Box::pin(async move {
-            let partition = on.parts.replica(self.route)?;
+            let partition = registry.parts.replica(self.route)?;
             let epoch = self.route.leader_epoch;
             let mut high_watermark = partition.watch_high_watermark(epoch).map_err(refusal)?;
             // Not `committed_end`: below `min.insync.replicas`, a restarted node could never load.

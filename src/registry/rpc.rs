@@ -24,7 +24,7 @@ pub(crate) trait Call: Body + Send + Sync + 'static {
     const TIMEOUT: Duration;
 
     /// Serves the request. Must be cancellation-safe.
-    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>>;
+    fn serve(self, registry: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>>;
 }
 
 impl Registry {
@@ -36,7 +36,9 @@ impl Registry {
     }
 
     fn service<C: Call>(self: &Arc<Self>) -> PeerServices {
-        C::RPC.serve(self.clone(), |on: Arc<Self>, _, call: Result<C, PeerError>| async move { on.serve(call?).await })
+        C::RPC.serve(self.clone(), |registry: Arc<Self>, _, call: Result<C, PeerError>| async move {
+            registry.serve(call?).await
+        })
     }
 
     async fn serve<C: Call>(&self, call: C) -> Result<C::Response, PeerError> {

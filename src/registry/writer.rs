@@ -70,8 +70,8 @@ impl Call for WriteChange {
     const RPC: Rpc<Self, Self::Response> = Rpc::new(Lane::Replication, kind::SCHEMAS_WRITE);
     const TIMEOUT: Duration = Duration::from_secs(15);
 
-    fn serve(self, on: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
-        Box::pin(on.jobs.submit(self))
+    fn serve(self, registry: &Registry) -> BoxFuture<'_, Result<Self::Response, PeerError>> {
+        Box::pin(registry.jobs.submit(self))
     }
 }
 
@@ -79,6 +79,7 @@ pub(crate) struct JobQueue {
     sender: mpsc::Sender<Job>,
     /// Each waiting change holds its body, and one of its node's calls in flight.
     waiting: Slots<Tenant>,
+    /// One slot for each tenant, held while its job is queued or running (invariant 5).
     turns: Slots<Tenant>,
 }
 
@@ -129,6 +130,7 @@ async fn write(registry: &Registry, request: WriteChange) -> Result<Result<Writt
     let WriteChange { route, change, .. } = request;
     let parts = &registry.parts;
     let id_epoch = route.id_epoch.ok_or_else(|| refusal(MOVED))?;
+    // The decision must see the log up to its end (invariant 1).
     let offsets = parts.replica(route)?.visible_offsets(route.leader_epoch, IsolationLevel::ReadCommitted);
     let offsets = offsets.map_err(refusal)?;
     if parts.image().write_mode(route.partition) == WriteMode::ReadOnly {

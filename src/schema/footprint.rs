@@ -45,6 +45,7 @@ fn avro(text: &str) -> usize {
 
 fn json(text: &str) -> usize {
     let mut bytes = 0;
+    // The two previous tokens. A key with an escape may also spell `$id`.
     let mut before = ["", ""];
     for token in json_text::tokens(text) {
         let may_be_id = matches!(before, [key, ":"] if matches!(key, "\"$id\"" | "\"id\"") || key.contains('\\'));
@@ -72,7 +73,8 @@ mod tests {
         let package = format!("package {}; message M {{@}}", "p".repeat(490));
         let base = format!(r#"{{"$id":"app://h/{}/","items":[@{{}}]}}"#, "p".repeat(2000));
         let record = r#"{"type":"record","name":"R","fields":[@{"name":"z","type":"int"}]}"#;
-        // The last column is the peak in bytes for each item.
+        // `@` stands for the items, and `%` for an item's number. The last column is the peak in
+        // bytes for each item.
         for (format, outer, item, measured) in [
             (Avro, record, r#"{"name":"f%","type":"int"},"#, 520),
             (Avro, record, r#"{"name":"f%","type":["null","int"],"default":null},"#, 1031),

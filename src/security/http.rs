@@ -136,7 +136,7 @@ pub(super) fn requires_certificate(settings: &Settings, listener: &str) -> bool 
     let scope = settings.listener(listener);
     let applies = match settings.security_protocol(listener) {
         SecurityProtocol::Ssl => true,
-        // KIP-684.
+        // On a `SASL_SSL` listener, only the setting with the listener's prefix counts (KIP-684).
         SecurityProtocol::SaslSsl => scope.is_prefixed(CLIENT_AUTH),
         SecurityProtocol::Plaintext | SecurityProtocol::SaslPlaintext => false,
     };

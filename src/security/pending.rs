@@ -58,6 +58,7 @@ impl Table {
         oldest.inspect(|(_, (_, evicted))| evicted.cancel()).is_some()
     }
 
+    /// Changes the logins of one address, and keeps `count` and `ranking` in step with them.
     fn update<T>(&mut self, address: IpAddr, change: impl FnOnce(&mut Logins) -> T) -> T {
         let rank = |logins: &Logins| logins.keys().next().map(|oldest| (logins.len(), Reverse(*oldest), address));
         let mut logins = self.by_address.remove(&address).unwrap_or_default();

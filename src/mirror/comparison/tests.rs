@@ -1,4 +1,4 @@
-//! Comparison of a source log with a local log, either of which may have been compacted.
+//! Tests the comparison of a source log with a local log, either of which may have been compacted.
 
 use super::*;
 use crate::reader::test_log::TestLog;

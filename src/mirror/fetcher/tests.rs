@@ -1,4 +1,4 @@
-//! The decisions of [`Cursor`], against scripted responses.
+//! Tests the decisions of a mirror's fetch [`Cursor`], against scripted responses.
 
 use super::batches::{appendable_prefix, have_same_origin};
 use super::cursor::*;

@@ -14,6 +14,7 @@ impl Decision<'_> {
         let visible = if version == Version::Latest && !permanent { Deleted::Exclude } else { Deleted::Include };
         let found = self.catalog.copy_version(subject, version, visible)?;
         self.check_writable(subject)?;
+        // A permanent delete needs a soft-deleted version, and a soft delete needs a live one.
         if found.deleted != permanent {
             let code = if permanent { Code::VersionNotSoftDeleted } else { Code::VersionSoftDeleted };
             let name = format!("Version {} of subject {}", found.version, subject.quoted());

@@ -129,6 +129,7 @@ impl Ids {
         self.entry(context, id).map(|entry| &entry.pin)
     }
 
+    /// Whether more than one schema is stored under this schema's id.
     pub fn is_contested(&self, schema: &StoredSchema) -> bool {
         self.entry(schema.context(), schema.id).is_some_and(|entry| entry.schemas.len() > 1)
     }

@@ -182,9 +182,11 @@ impl State {
         found.ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))
     }
 
-    /// What a reference resolves to. Rookery stores numbers, but other registries also store -1.
+    /// What a reference resolves to. Rookery stores numbers, but other registries also store -1,
+    /// which means the latest version.
     pub(crate) fn resolve(&self, target: &VersionKey) -> Option<&StoredVersion> {
-        if target.1 == -1 { self.latest(&target.0, Deleted::Exclude) } else { self.versions.get(target) }
+        let (subject, version) = target;
+        if *version == -1 { self.latest(subject, Deleted::Exclude) } else { self.versions.get(target) }
     }
 
     /// Whether `target` is among the first [`REFERENCES`] direct and indirect references of `root`.

@@ -1,4 +1,5 @@
-//! [`Bucket`] over memory, a directory and a mock HTTP server: retries and error classification.
+//! Tests [`Bucket`] over memory, a directory and a mock HTTP server: retries and error
+//! classification.
 
 use super::*;
 use crate::probe;

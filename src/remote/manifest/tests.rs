@@ -1,4 +1,4 @@
-//! The manifest's format, tree and recovery.
+//! Tests the manifest of a tiered partition: its format, its tree of pages, and its copies.
 
 use super::*;
 use crate::segment;

@@ -1,4 +1,4 @@
-//! The format, order and choice of restore points.
+//! Tests the format, order and choice of restore points.
 
 use super::*;
 use crate::testing::FaultyBucket;
@@ -18,6 +18,7 @@ fn keys_of(secrets: &[&str]) -> PointKeys {
     PointKeys::new(&secrets.iter().map(|secret| (*secret).into()).collect::<Vec<_>>())
 }
 
+/// The bytes of `VERSION_1`, a restore point in the first format, sealed with the key `old`.
 fn pinned() -> Vec<u8> {
     (0..VERSION_1.len()).step_by(2).map(|at| u8::from_str_radix(&VERSION_1[at..at + 2], 16).unwrap()).collect()
 }

@@ -1,4 +1,4 @@
-//! The reader over an in-memory bucket, in paused time.
+//! Tests reads of tiered partitions from an in-memory bucket, in paused time.
 
 use super::*;
 use crate::manifest::Manifest;

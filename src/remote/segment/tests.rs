@@ -1,4 +1,4 @@
-//! The segment format, and the test data of this crate.
+//! Tests the format of uploaded segments. Other tests of this crate share its test data.
 
 use super::*;
 use crate::testing::FaultyBucket;

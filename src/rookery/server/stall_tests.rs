@@ -1,4 +1,5 @@
-//! A node's background tasks report what they keep retrying, with its cause, until it succeeds.
+//! Tests of stall reports: a node's background tasks report what they keep retrying, with its
+//! cause, until it succeeds.
 
 use super::metadata_stalls::MetadataStalls;
 use super::security_tasks::{SecurityChannel, anchor_audit};
@@ -208,7 +209,7 @@ const LARGE_BYTES: usize = 10_000;
 struct Voters {
     running: Mutex<BTreeMap<NodeId, MetadataQuorum>>,
     /// Large requests to this voter fail, and so do all large responses.
-    narrow: Mutex<Option<NodeId>>,
+    size_limited: Mutex<Option<NodeId>>,
 }
 
 impl QuorumTransport for Voters {
@@ -218,15 +219,15 @@ impl QuorumTransport for Voters {
         _: &'a QuorumNode,
         request: Bytes,
     ) -> BoxFuture<'a, Result<Bytes, TransportError>> {
-        let carry = |frame: Bytes, is_narrow: bool| match is_narrow && frame.len() > LARGE_BYTES {
+        let carry = |frame: Bytes, is_size_limited: bool| match is_size_limited && frame.len() > LARGE_BYTES {
             true => Err(TransportError::Lost("too large".into())),
             false => Ok(frame),
         };
         Box::pin(async move {
             sleep(Duration::from_millis(5)).await;
-            let narrow = *self.narrow.lock();
+            let size_limited = *self.size_limited.lock();
             let voter = self.running.lock().get(&id).cloned().ok_or(TransportError::Unreachable("down".into()))?;
-            carry(voter.handle(carry(request, narrow == Some(id))?).await, narrow.is_some())
+            carry(voter.handle(carry(request, size_limited == Some(id))?).await, size_limited.is_some())
         })
     }
 }
@@ -264,14 +265,14 @@ impl Voters {
 #[tokio::test(start_paused = true)]
 async fn a_leader_and_an_observer_report_a_metadata_entry_until_it_is_replicated() {
     let (voters, leader) = Voters::form().await;
-    let narrow = NodeId(leader.status().me.node_id.0 % 3 + 1);
-    *voters.narrow.lock() = Some(narrow);
+    let size_limited = NodeId(leader.status().me.node_id.0 % 3 + 1);
+    *voters.size_limited.lock() = Some(size_limited);
     let config = ObserverConfig::new(9.into(), BTreeMap::new(), leader.status().cluster_id);
     let snapshots = Arc::new(MemorySnapshots::default());
     // The observer reaches only the leader: fetches from the lagging voter would succeed.
     let only_leader = Arc::new(Voters::default());
     only_leader.running.lock().insert(leader.status().me.node_id, leader.clone());
-    *only_leader.narrow.lock() = Some(narrow);
+    *only_leader.size_limited.lock() = Some(size_limited);
     let observer = MetadataObserver::start(config, only_leader.clone(), snapshots, leader.image(), Vec::new());
     let resource = ConfigResource { kind: ConfigResourceType::ClientMetrics, name: "large".into() };
     let change = ConfigChange { name: "metrics".into(), op: ConfigOp::Set("m".repeat(LARGE_BYTES)) };
@@ -288,13 +289,13 @@ async fn a_leader_and_an_observer_report_a_metadata_entry_until_it_is_replicated
     let mut update = async || nodes.iter_mut().for_each(|(metadata, reported)| reported.update(metadata, &stalls));
     let fetch = format!("fetch the metadata log: metadata from offset {offset} cannot be fetched from voter");
     let replicate = format!(
-        "replicate the metadata log: metadata log entry {offset} cannot be replicated to voter {narrow}: \
+        "replicate the metadata log: metadata log entry {offset} cannot be replicated to voter {size_limited}: \
          connection lost: too large"
     );
     stalls.repeat_until_listed(&[&fetch, &replicate], &mut update).await;
-    assert_eq!(stalls.list()[1].work.peer, Some(narrow));
-    *voters.narrow.lock() = None;
-    *only_leader.narrow.lock() = None;
+    assert_eq!(stalls.list()[1].work.peer, Some(size_limited));
+    *voters.size_limited.lock() = None;
+    *only_leader.size_limited.lock() = None;
     stalls.repeat_until_listed(&[], &mut update).await;
 }
 

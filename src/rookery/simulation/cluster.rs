@@ -37,6 +37,9 @@
 //! | schemas | HTTP, references, contexts, an unclaimed `_schemas`, expired tombstones and corruption |
 //! | tiering | corruption, manifest pages, retention by time, rehearsals, two clusters on one prefix, switching tiering off, `_schemas`, mirrors, and restoring queues |
 //! | rollback, recovery | corruption, transactions, retention and compaction; only tests of real processes run the data directory, the peer handshake and the commands |
+//!
+//! In all of these files, `at` is a machine's index in `World::machines`, unless it indexes the
+//! producers. To *heal* the cluster is to end all its faults.
 
 mod administration;
 pub(super) mod balancing;
@@ -165,12 +168,16 @@ struct World {
     partitions: BTreeMap<TopicIdPartition, PartitionInvariants>,
     /// The leader epoch of each partition's latest unclean election.
     unclean_epochs: BTreeMap<TopicIdPartition, LeaderEpoch>,
+    /// This and the next two fields check the invariants that span the cluster.
     fenced: FencedLeader,
     history: OneHistory,
     cluster: OneCluster,
     link_fault_ends: Vec<u64>,
     seen: Seen,
+    /// The term and id of every active controller so far.
     controllers: BTreeSet<(u64, NodeId)>,
+    /// The metadata offset and the number of committed records at the last check of the ISRs and
+    /// ELRs.
     checked: (i64, usize),
 }
 
@@ -299,6 +306,7 @@ impl World {
         })
     }
 
+    /// Runs without new faults until `holds`. Fails after `limit` milliseconds.
     fn until(&mut self, limit: u64, what: &str, holds: impl Fn(&World) -> bool) -> Result<(), Violation> {
         let end = self.now + limit;
         while !holds(self) {
@@ -340,11 +348,12 @@ impl World {
 
     // ---- time ----
 
-    fn tick(&mut self, trouble: bool) -> Result<(), Violation> {
+    /// Runs one millisecond of the whole cluster, and checks the invariants.
+    fn tick(&mut self, injects_faults: bool) -> Result<(), Violation> {
         self.now += 1;
         self.clock.store(self.now, Ordering::Relaxed);
         SIMULATED_UNIX_MS.set(Some(START_UNIX_MS + self.now as i64));
-        if trouble && self.now >= self.next_fault {
+        if injects_faults && self.now >= self.next_fault {
             self.next_fault = self.now + self.rng.random_range(100..900);
             self.fault();
         }
@@ -454,8 +463,8 @@ impl World {
     /// Runs one millisecond of a machine's disk and process.
     fn advance_machine(&mut self, at: usize) -> Result<(), Violation> {
         // Sync occasionally even when no request is waiting for a sync.
-        let unwaited = self.desired_state.unsynced_counted && self.machines[at].store.unsynced() > 0;
-        let is_written = unwaited && self.chance(50);
+        let has_unsynced_counted = self.desired_state.unsynced_counted && self.machines[at].store.unsynced() > 0;
+        let is_written = has_unsynced_counted && self.chance(50);
         let commits = {
             let machine = &self.machines[at];
             (machine.store.queued() > 0 || is_written) && self.now >= machine.disk_hangs_until

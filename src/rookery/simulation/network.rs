@@ -189,7 +189,9 @@ pub(super) struct Network {
     now: u64,
     ways: BTreeMap<(NodeId, NodeId), LinkFaults>,
     connections: BTreeMap<u64, Connection>,
+    /// The connection that new calls use, by dialling host, target and lane.
     current: BTreeMap<(NodeId, NodeId, Lane), u64>,
+    /// The last number given to a connection, call or event. Events are keyed by time and number.
     numbers: u64,
     datagrams: BTreeMap<(u64, u64), (NodeId, NodeId, Bytes)>,
     /// Failed connection attempts, which belong to no connection.
@@ -207,8 +209,8 @@ pub(super) struct Trace {
 
 impl Trace {
     pub fn note(&mut self, line: impl FnOnce() -> String) {
-        let is_shown = tracing::enabled!(target: "simulation", tracing::Level::DEBUG);
-        if self.lines.is_none() && !is_shown {
+        let is_logged = tracing::enabled!(target: "simulation", tracing::Level::DEBUG);
+        if self.lines.is_none() && !is_logged {
             return;
         }
         let line = line();
@@ -237,6 +239,7 @@ impl Network {
         }
     }
 
+    /// The faults of the direction from `from` to `to`.
     pub fn way(&mut self, from: NodeId, to: NodeId) -> &mut LinkFaults {
         self.ways.entry((from, to)).or_default()
     }

@@ -142,6 +142,7 @@ impl<'a> Input<'a> {
         self.zigzag::<64>()
     }
 
+    /// Reads a zigzag-encoded varint that must fit in `BITS` bits.
     #[inline]
     fn zigzag<const BITS: u32>(&mut self) -> PayloadResult<i64> {
         let mut value = 0;

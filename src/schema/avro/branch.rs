@@ -47,7 +47,7 @@ impl<'a> Shape<'a> {
     pub fn of(value: &'a Json) -> Self {
         match value {
             Json::Array(_) => Self::Array,
-            Json::Object(members) => Self::Object(members.iter().map(|member| &*member.0).collect()),
+            Json::Object(members) => Self::Object(members.iter().map(|(key, _)| &**key).collect()),
             scalar => Self::Scalar(scalar.clone()),
         }
     }
@@ -103,6 +103,7 @@ impl<'a> Shape<'a> {
             (Kind::Array(_), Self::Array) | (Kind::Map(_), Self::Object(_)) => return Some(true),
             (Kind::Record(record), Self::Object(keys)) => {
                 let is_required = |at: usize| usize::from(record.fields[at].default.is_none());
+                // The match is exact if every key is a field, and every required field is given.
                 let given: Option<usize> = keys.iter().map(|key| record.position(key).map(is_required)).sum();
                 return Some(given == Some((0..record.fields.len()).map(is_required).sum()));
             }

@@ -6,8 +6,8 @@
 //! The check has three passes, and none recurses:
 //! 1. Compare each reachable pair of a reader's and a writer's type once, and link it to the pairs
 //!    that it depends on. A reader's union needs any of them; every other pair needs all.
-//! 2. Spread failure from pairs with a flaw to their dependents. A cycle without flaws holds.
-//! 3. Report the flaws that made the root fail, each at its shortest path.
+//! 2. Spread failure from pairs with a mismatch to their dependents. A cycle without one passes.
+//! 3. Report the mismatches that made the root fail, each at its shortest path.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -106,6 +106,7 @@ struct PairGraph<'a> {
 }
 
 impl<'a> PairGraph<'a> {
+    /// The position of a pair in `pairs`. A new pair is appended, and compared later.
     fn pair(&mut self, reader: NodeId, writer: NodeId) -> usize {
         *self.positions.entry((reader, writer)).or_insert_with(|| {
             self.steps += PAIR_STEPS;
@@ -114,6 +115,7 @@ impl<'a> PairGraph<'a> {
         })
     }
 
+    /// Records that the pair `at` depends on the pair of `reader` and `writer`.
     fn link(&mut self, at: usize, segment: &'a str, reader: NodeId, writer: NodeId) {
         let pair = self.pair(reader, writer);
         self.steps += 1;
@@ -220,7 +222,7 @@ impl<'a> PairGraph<'a> {
 
     fn report(&mut self) -> Vec<Incompatibility> {
         let mut found = Vec::new();
-        // Java's rule for a union whose matching branch fails. The flaws inside it come first.
+        // Java's rule for a union whose matching branch fails. The mismatches inside it come first.
         let mut unions = Vec::new();
         let mut queue = VecDeque::from_iter(self.pairs[0].failed.then_some(0));
         while let Some(at) = queue.pop_front() {
@@ -270,12 +272,12 @@ impl<'a> PairGraph<'a> {
     }
 
     fn describe(&self, at: usize, mismatch: Mismatch<'_>) -> Incompatibility {
-        let titled = |node: &Node| match &node.name {
+        let type_title = |node: &Node| match &node.name {
             Some(name) => excerpt(&format!("{} {name}", node.kind.keyword())),
             None => node.label(),
         };
-        let reader = titled(&self.readers[self.pairs[at].reader]);
-        let writer = titled(&self.writers[self.pairs[at].writer]);
+        let reader = type_title(&self.readers[self.pairs[at].reader]);
+        let writer = type_title(&self.writers[self.pairs[at].writer]);
         let (rule, problem, remedy) = match mismatch {
             Mismatch::Type => (
                 "TYPE_MISMATCH",
@@ -328,7 +330,7 @@ impl<'a> PairGraph<'a> {
                 "INVALID_DEFAULT_VALUE",
                 format!(
                     "the writer lacks the field, and the reader's default is not a usable {}",
-                    titled(&self.readers[field.node])
+                    type_title(&self.readers[field.node])
                 ),
                 "give the field a default of its type; for the default null, make the type a union with null",
             ),

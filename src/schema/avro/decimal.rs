@@ -54,6 +54,7 @@ impl Decimal {
         if whole.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
+        // How many of the digits precede the point, once the value is multiplied by `10^scale`.
         let point = whole.len() as i64 + i64::from(exponent.parse::<i32>().ok()?) + i64::from(self.scale);
         let significant = digits.trim_matches('0');
         let mut value = BigInt::ZERO;

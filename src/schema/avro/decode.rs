@@ -107,6 +107,7 @@ impl<'a> Decoder<'a> {
         let branch = input.index(union.branches.len(), "union")?;
         let start = self.out.len();
         let shape = self.value(input, union.branches[branch])?;
+        // Name the branch only if the encoder would not find it again from the bare value.
         if shape.wrapped(self.nodes, union).is_some()
             || shape.choose(self.nodes, union, Notation::Payload, &mut self.budget)? != Some(branch)
         {
@@ -118,6 +119,7 @@ impl<'a> Decoder<'a> {
         Ok(shape)
     }
 
+    /// Fails if the output would exceed its limit after `further` more bytes.
     fn check_size(&self, further: usize) -> PayloadResult<()> {
         if self.out.len() + further > DECODED_BYTES {
             return Err(invalid(format!("the JSON exceeds {DECODED_BYTES} bytes")));

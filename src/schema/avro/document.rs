@@ -49,7 +49,7 @@ impl Json {
     }
 
     pub fn get(&self, key: &str) -> Option<&Self> {
-        self.members().iter().rfind(|member| &*member.0 == key).map(|member| &member.1)
+        self.members().iter().rfind(|(name, _)| &**name == key).map(|(_, value)| value)
     }
 
     pub fn as_str(&self) -> Option<&str> {

@@ -53,9 +53,9 @@ impl Encoder<'_> {
             (Kind::Array(inner), Json::Array(items)) => {
                 self.block(items, |encoder, item| encoder.value(*inner, item, deeper(depth)?))
             }
-            (Kind::Map(inner), Json::Object(members)) => self.block(members, |encoder, member| {
-                encoder.bytes(member.0.as_bytes());
-                encoder.value(*inner, &member.1, deeper(depth)?)
+            (Kind::Map(inner), Json::Object(members)) => self.block(members, |encoder, (key, item)| {
+                encoder.bytes(key.as_bytes());
+                encoder.value(*inner, item, deeper(depth)?)
             }),
             _ => self.scalar(node, value).ok_or_else(|| self.mismatch(node)),
         }?;
@@ -115,6 +115,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// Writes an array or a map as one block, followed by the count 0 that ends it.
     fn block<T>(&mut self, items: &[T], write: impl Fn(&mut Self, &T) -> PayloadResult<()>) -> PayloadResult<()> {
         if !items.is_empty() {
             self.long(items.len() as i64);

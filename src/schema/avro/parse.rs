@@ -100,6 +100,7 @@ impl Parser {
         self.nodes.len() - 1
     }
 
+    /// The node for a type's name. `space` is the enclosing namespace, here and below.
     fn lookup(&mut self, text: &str, space: &Arc<str>) -> Result<NodeId, String> {
         if let Some(id) = primitive(text) {
             return Ok(id);
@@ -110,6 +111,7 @@ impl Parser {
         Ok(found.copied().unwrap_or_else(|| self.reserve(name)))
     }
 
+    /// An empty node for a name that is not defined yet. Its definition fills it in.
     fn reserve(&mut self, name: Name) -> NodeId {
         let (id, _) = self.undefined.entry(name).or_insert_with_key(|name| {
             self.nodes.push(Node { name: Some(name.clone()), ..Node::default() });

@@ -42,8 +42,9 @@ enum Piece<'a> {
 
 struct Printer<'a> {
     nodes: &'a [Node],
+    /// The namespace and name of each type that is already defined, and so is printed by name.
     known: BTreeSet<(&'a str, &'a str)>,
-    /// A stack.
+    /// The remaining output, last piece first. It replaces recursion.
     pending: Vec<Piece<'a>>,
     order: KeyOrder,
     out: String,

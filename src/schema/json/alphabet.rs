@@ -25,6 +25,7 @@ impl Alphabet {
             }
             (sets.len() <= u128::BITS as usize).then(String::new)
         })?;
+        // Each edge is a code point at which one set begins or ends, with the bit of that set.
         let mut edges = vec![(u32::from(FIRST_BYTE), 0u128)];
         for (index, set) in sets.iter().enumerate() {
             let points = set.iter().flat_map(|&(first, last)| [first, last + 1]);
@@ -66,6 +67,7 @@ impl Alphabet {
     }
 }
 
+/// Prints `pattern`, with the text that `class` returns for each literal character and class.
 fn print(pattern: &Hir, class: &mut dyn FnMut(Set) -> Option<String>) -> Option<String> {
     let mut each = |parts: &[Hir]| parts.iter().map(|part| print(part, class)).collect::<Option<Vec<_>>>();
     match pattern.kind() {

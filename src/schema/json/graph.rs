@@ -68,7 +68,9 @@ pub struct Assertions {
     pub length: Count,
     pub pattern: Option<Arc<Pattern>>,
     pub items: Count,
+    /// `uniqueItems`.
     pub unique: bool,
+    /// `minContains` and `maxContains`.
     pub contained: Count,
     pub properties: Count,
     pub required: BTreeSet<String>,
@@ -83,8 +85,10 @@ pub struct Node {
     pub properties: BTreeMap<String, NodeId>,
     pub patterns: Vec<(Arc<Pattern>, NodeId)>,
     pub additional: Option<NodeId>,
+    /// `propertyNames`.
     pub names: Option<NodeId>,
     pub unevaluated_properties: Option<NodeId>,
+    /// `prefixItems`, or `items` if it is an array.
     pub tuple: Vec<NodeId>,
     /// The items after the tuple.
     pub items: Option<NodeId>,
@@ -95,6 +99,7 @@ pub struct Node {
     pub any_of: Vec<NodeId>,
     pub one_of: Vec<NodeId>,
     pub not: Option<NodeId>,
+    /// `if`. The next two are `then` and `else`.
     pub condition: Option<NodeId>,
     pub then: Option<NodeId>,
     pub otherwise: Option<NodeId>,
@@ -165,6 +170,7 @@ impl Node {
         self.tuple.get(index).copied().or(self.items)
     }
 
+    /// Whether this is the schema `true`. A weight of 1 means that there is no subschema.
     pub fn allows_all(&self) -> bool {
         self.weight == 1 && self.asserts == Assertions::default()
     }

@@ -27,6 +27,7 @@ impl Number {
         Self { float: whole as f64, whole }
     }
 
+    /// The value, if it is an integer in about the range of 64 bits.
     fn exact(self) -> Option<i128> {
         (self.float.fract() == 0.0 && self.float.abs() < 2e19).then_some(self.whole)
     }

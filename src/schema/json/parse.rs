@@ -58,6 +58,7 @@ pub fn graph(
     Graph::new(nodes, parser.patterns.memory_bytes)
 }
 
+/// Reuses an equal node among the recent ones, to save memory.
 fn share(node: Node, recent: &mut VecDeque<Arc<Node>>) -> Arc<Node> {
     let equal = recent.iter().position(|known| **known == node).and_then(|at| recent.remove(at));
     let node = equal.unwrap_or_else(|| Arc::new(node));
@@ -101,6 +102,7 @@ impl<'a> Parser<'a> {
         node.asserts.refused_types = if *schema == false { types::ALL } else { 0 };
         // Only a dependency is a list.
         node.asserts.required = strings(schema).unwrap_or_default();
+        // Up to draft 7, the siblings of `$ref` are ignored.
         let only_ref = draft <= Draft7 && schema["$ref"].is_string();
         for (keyword, value) in schema.as_object().into_iter().flatten() {
             if draft < introduced(keyword) || (only_ref && keyword != "$ref") {
@@ -145,22 +147,23 @@ impl<'a> Parser<'a> {
         let asserts = &mut node.asserts;
         let count = || value.as_f64().filter(|count| *count >= 0.0 && count.fract() == 0.0).map(|count| count as usize);
         let number = || value.as_number().map(Number::from);
+        // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are flags beside the bound.
         let tighten = |bound: &mut Option<Bound>, limit, flag: &str| {
             let new = Some(Bound { limit, exclusive: keyword == flag || self.current.value[flag] == true });
             if new > *bound {
                 *bound = new;
             }
         };
-        let alone = std::slice::from_ref(value);
+        let as_single_item = std::slice::from_ref(value);
         match keyword {
             "type" => {
                 let add = |set, name: &Value| Some(set | types::NAMES.iter().find(|(known, _)| name == known)?.1);
                 asserts.refused_types =
-                    types::ALL ^ value.as_array().map_or(alone, Vec::as_slice).iter().try_fold(0, add)?;
+                    types::ALL ^ value.as_array().map_or(as_single_item, Vec::as_slice).iter().try_fold(0, add)?;
             }
             "const" | "enum" => {
                 node.has_const |= keyword == "const";
-                let listed = if keyword == "const" { alone } else { value.as_array()? };
+                let listed = if keyword == "const" { as_single_item } else { value.as_array()? };
                 let mut values = BTreeSet::new();
                 for value in listed {
                     let mut canonical = String::new();
@@ -235,6 +238,7 @@ impl<'a> Parser<'a> {
     }
 }
 
+/// The first draft that has `keyword`.
 fn introduced(keyword: &str) -> Draft {
     match keyword {
         "const" | "contains" | "propertyNames" => Draft6,

@@ -72,8 +72,9 @@ impl<'a> Patterns<'a> {
             return Some(pattern.clone());
         }
         // The size limit does not bound the time that `(?i)` takes to fold large classes.
-        let flags = source.split("(?").skip(1).any(|rest| rest.starts_with(|c: char| c.is_alphabetic() && c != 'P'));
-        let eligible = group_depth(source)? <= GROUP_DEPTH && source.len() <= SOURCE_BYTES && !flags;
+        let has_flags =
+            source.split("(?").skip(1).any(|rest| rest.starts_with(|c: char| c.is_alphabetic() && c != 'P'));
+        let eligible = group_depth(source)? <= GROUP_DEPTH && source.len() <= SOURCE_BYTES && !has_flags;
         let mut pattern = Pattern { source: source.to_owned(), matcher: None, alphabet: None, size: 0 };
         for size in SIZES {
             let attempted = self.attempted + size.max(source.len() * 128);
@@ -99,6 +100,7 @@ impl<'a> Patterns<'a> {
     }
 }
 
+/// The deepest nesting of groups. `None` if brackets are unbalanced.
 fn group_depth(source: &str) -> Option<usize> {
     let mut bytes = source.bytes();
     let mut in_class = false;

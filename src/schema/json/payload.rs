@@ -57,6 +57,7 @@ impl<'a> Token<'a> {
             return exact.map(Self::Number).or_else(|_| text.parse().map(Self::Rounded)).ok();
         }
         let float: f64 = text.parse().ok()?;
+        // A number that underflows to zero keeps its sign, and stays different from zero.
         if float == 0.0 && text.trim_start_matches(['-', '0', '.']).starts_with(|c: char| c.is_ascii_digit()) {
             return Some(Self::Rounded(0f64.next_up().copysign(float)));
         }

@@ -203,6 +203,7 @@ fn dynamic_anchor(schema: &Value) -> Option<&str> {
     schema["$dynamicAnchor"].as_str().or((schema["$recursiveAnchor"] == true).then_some(""))
 }
 
+/// The URI and the fragment of a subschema's `$id`. Either may be empty.
 fn id(schema: &Value, draft: Draft) -> (&str, &str) {
     split(schema[if draft == Draft::Draft4 { "id" } else { "$id" }].as_str().unwrap_or_default())
 }

@@ -67,6 +67,7 @@ impl Decoder<'_> {
                 self.members(message, &found, depth)?;
                 self.push("}")
             }
+            // The fields of `Any` are `type_url` and `value`.
             JsonForm::Any => self.any(&String::from_utf8_lossy(last(found.of(0))), last(found.of(1)), depth),
             JsonForm::Value | JsonForm::Unwrapped => match found.0.first_key_value() {
                 Some((index, parts)) => self.field(&message.fields[*index], parts, depth),

@@ -28,11 +28,11 @@ impl Syntax {
     }
 
     pub fn of_year(year: &str) -> Result<Self, SchemaError> {
-        Self::edition(|known| known.0 == year)
+        Self::edition(|(known, _)| *known == year)
     }
 
     pub fn of_number(number: u64) -> Result<Self, SchemaError> {
-        Self::edition(|known| known.1 == number)
+        Self::edition(|(_, known)| *known == number)
     }
 
     fn edition(matches: impl Fn(&(&str, u64)) -> bool) -> Result<Self, SchemaError> {

@@ -55,12 +55,12 @@ fn statements(text: &str) -> usize {
 
 /// Counts each value that looks like a message as a declaration.
 fn descriptor(encoded: &[u8], scope_bytes: usize, depth: usize) -> usize {
-    // A file's package, or any other declaration's name.
+    // The field number of a file's `package`, or of any other declaration's `name`.
     let name = if depth == 0 { 2 } else { 1 };
     let names = delimited(encoded).filter(|(number, _)| *number == name);
     let scope_bytes = scope_bytes + names.map(|(_, text)| text.len()).max().unwrap_or(0);
     let weight = |(number, value): (u32, &[u8])| match (depth, number) {
-        // Source positions.
+        // The file's `source_code_info`.
         (0, 9) => 128 * value.len(),
         _ if depth == DEPTH || (!value.is_empty() && value.iter().all(u8::is_ascii_graphic)) => 100 + 8 * value.len(),
         _ => declaration(scope_bytes) * 5 / 4 + descriptor(value, scope_bytes, depth + 1),
@@ -70,6 +70,7 @@ fn descriptor(encoded: &[u8], scope_bytes: usize, depth: usize) -> usize {
 
 /// The length-delimited fields before the first error.
 fn delimited(mut encoded: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    // The low three bits of a tag are its wire type, and 2 means length-delimited.
     std::iter::from_fn(move || Some((encoded.first()? & 7, next_field(&mut encoded).ok()?)))
         .filter_map(|(wire_type, field)| (wire_type == 2).then_some(field))
 }

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 type Encoded = Result<Vec<u8>, SchemaError>;
 type Rename = fn(&FieldDescriptorProto) -> String;
 
+// Field numbers in `descriptor.proto`.
 const FILE_MESSAGES: u32 = 4;
 const MESSAGE_FIELDS: u32 = 2;
 const NESTED_MESSAGES: u32 = 3;

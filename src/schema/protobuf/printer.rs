@@ -142,6 +142,7 @@ impl Printer<'_> {
     ) -> Printed {
         let extensions =
             extensions.into_iter().map(|field| vec![member!(field, Value::default_value_for_extension, None)]);
+        // A block that declares a nested type is printed at that type's index (see the invariant).
         let queues = [fields, extensions.collect()];
         let declared: BTreeSet<_> = queues.iter().flatten().flatten().filter_map(|member| member.declares).collect();
         let position = |block: &[Member]| block.iter().find_map(|member| member.declares);

@@ -18,6 +18,12 @@ const OPTION_IMPORTS: u32 = 15;
 const MESSAGE_VISIBILITY: u32 = 11;
 const ENUM_VISIBILITY: u32 = 6;
 
+/// The numbers of the fields that list messages and enums, in a file and in a message.
+const FILE_MESSAGES: u32 = 4;
+const FILE_ENUMS: u32 = 5;
+const NESTED_MESSAGES: u32 = 3;
+const NESTED_ENUMS: u32 = 4;
+
 pub struct Source {
     pub syntax: Syntax,
     /// Lacks the custom options of a descriptor, which only `encoded` has.
@@ -55,7 +61,7 @@ impl Source {
 fn edition(file: &[u8]) -> Result<Syntax, SchemaError> {
     let number = values(file, EDITION).last().and_then(|mut bytes| decode_varint(&mut bytes).ok());
     let syntax = Syntax::of_number(number.unwrap_or_default())?;
-    if values(file, OPTION_IMPORTS).next().is_some() || has_visibility(file, 4, 5) {
+    if values(file, OPTION_IMPORTS).next().is_some() || has_visibility(file, FILE_MESSAGES, FILE_ENUMS) {
         return Err(unsupported_keywords());
     }
     Ok(syntax)
@@ -66,7 +72,9 @@ fn edition(file: &[u8]) -> Result<Syntax, SchemaError> {
 fn has_visibility(scope: &[u8], messages: u32, enums: u32) -> bool {
     let is_set = |declaration, number| values(declaration, number).any(|value| value != [0]);
     values(scope, enums).any(|enumeration| is_set(enumeration, ENUM_VISIBILITY))
-        || values(scope, messages).any(|message| is_set(message, MESSAGE_VISIBILITY) || has_visibility(message, 3, 4))
+        || values(scope, messages).any(|message| {
+            is_set(message, MESSAGE_VISIBILITY) || has_visibility(message, NESTED_MESSAGES, NESTED_ENUMS)
+        })
 }
 
 fn values(mut encoded: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {

@@ -47,6 +47,7 @@ fn walk(
     depth: usize,
 ) -> Result<(), PayloadError> {
     let depth = deeper(depth)?;
+    // The required fields that were found: a bit for each of the first 128, and a set for the rest.
     let mut seen = 0u128;
     let mut seen_beyond = None::<BTreeSet<usize>>;
     while group.is_some() || !bytes.is_empty() {
@@ -87,6 +88,7 @@ fn check_field(
     depth: usize,
 ) -> Result<(), PayloadError> {
     if wire != field.wire {
+        // The only valid exception is a packed list of numbers.
         if !(wire == WireType::LengthDelimited && field.repeated && field.is_numeric()) {
             return Err(PayloadError::new(format!(
                 "the wire type {} does not match {}",
@@ -165,6 +167,7 @@ fn group<'a>(bytes: &mut &'a [u8], field: u32, depth: usize) -> Result<&'a [u8],
 fn tag(bytes: &mut &[u8]) -> Result<(u32, WireType), Malformed> {
     use WireType::{EndGroup, LengthDelimited, SixtyFourBit, StartGroup, ThirtyTwoBit, Varint};
     const WIRE_TYPES: &[WireType] = &[Varint, SixtyFourBit, LengthDelimited, StartGroup, EndGroup, ThirtyTwoBit];
+    // The low three bits are the wire type. The rest is the field number, which starts at 1.
     let tag = u32::try_from(varint(bytes)?).ok().filter(|tag| *tag >= 8).ok_or(Malformed::Tag)?;
     Ok((tag >> 3, *WIRE_TYPES.get(tag as usize & 7).ok_or(Malformed::Tag)?))
 }

@@ -1,4 +1,5 @@
-//! Decisions, the index against a linear scan, the cache, the log-only mode and the settings.
+//! Tests the ACL authorizer: decisions, the index against a linear scan, the cache, the log-only
+//! mode and the settings.
 
 use super::testing::{acls, allow, authorizer, client, deny};
 use super::*;

@@ -39,6 +39,7 @@ pub(super) struct Queue {
 #[derive(Clone, Copy, Default)]
 struct Usage {
     bytes: usize,
+    /// The part of `bytes` that belongs to rate-limited events.
     limited_bytes: usize,
 }
 

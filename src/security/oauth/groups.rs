@@ -80,7 +80,7 @@ impl GroupsClaim {
             Some(delimiter) => text.split(delimiter.as_str()).map(|name| name.trim().to_owned()).collect(),
             // It may be one name, such as a distinguished name. Splitting that could grant a right.
             None if text.contains([',', ';', '|', ' ']) => {
-                self.note(ClaimProblem::Ambiguous);
+                self.record_problem(ClaimProblem::Ambiguous);
                 vec![text.to_owned(), UserGroups::UNKNOWN.to_owned()]
             }
             None => vec![text.to_owned()],
@@ -89,11 +89,11 @@ impl GroupsClaim {
 
     /// The groups of a login without the claim.
     pub fn absent(&self) -> UserGroups {
-        self.note(ClaimProblem::Absent);
+        self.record_problem(ClaimProblem::Absent);
         if self.is_optional { UserGroups::NONE } else { UserGroups::stored([UserGroups::UNKNOWN]) }
     }
 
-    fn note(&self, problem: ClaimProblem) {
+    fn record_problem(&self, problem: ClaimProblem) {
         *self.last_problem.lock() = Some((Instant::now(), problem));
     }
 

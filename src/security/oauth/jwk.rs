@@ -57,6 +57,7 @@ impl SigningKey {
             return None;
         }
         let point = |bytes: Vec<u8>| Some(PublicKey::Point { curve: text("crv")?.to_owned(), bytes });
+        // SEC 1 encodes an uncompressed point as the byte 4, followed by both coordinates.
         let uncompressed =
             |width: usize| point([vec![4], coordinate(text("x")?, width)?, coordinate(text("y")?, width)?].concat());
         let key = match (text("kty")?, text("crv")) {

@@ -1,4 +1,4 @@
-//! Forged and invalid bearer tokens, and changes of the provider's keys.
+//! Tests OAUTHBEARER: forged and invalid bearer tokens, and changes of the provider's keys.
 
 use super::*;
 use crate::sasl::client::ClientCredentials;

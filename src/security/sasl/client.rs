@@ -86,6 +86,7 @@ impl ClientExchange {
                 let iterations = first.iterations.unsigned_abs();
                 let salted = scram::salted_password(*mechanism, password.expose().as_bytes(), &first.salt, iterations);
                 let keys = ScramKeys::new(*mechanism, &salted);
+                // `biws` is the base64 of `n,,`: no channel binding and no authorization id.
                 let without_proof = format!("c=biws,r={}", first.nonce);
                 let auth_message = format!("{client_first_bare},{},{without_proof}", first.text);
                 let proof = BASE64_STANDARD.encode(keys.client_proof(&salted, &auth_message).as_slice());

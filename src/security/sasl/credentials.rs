@@ -129,7 +129,8 @@ impl Credentials {
                 ..Arc::unwrap_or_clone(self.decoy(name, mechanism, ITERATIONS_MIN))
             });
         }
-        let decoy = self.decoy(name, mechanism, self.usual_cost().1);
+        let (_, iterations) = self.usual_cost();
+        let decoy = self.decoy(name, mechanism, iterations);
         self.stored(name, mechanism).unwrap_or(decoy)
     }
 

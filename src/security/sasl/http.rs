@@ -10,6 +10,8 @@
 //! The last row exists because a firewall may hide a listener from those who reach the HTTP port.
 //! Only the first applies if HTTP skips a certificate that the listeners need.
 //! `http.sasl.enabled.mechanisms` limits all of them.
+//!
+//! A *fixed user* is a `user_NAME` option of PLAIN in `sasl.jaas.config`.
 
 use super::credentials::{Credentials, fingerprint, user_identity};
 use super::server::MECHANISMS;

@@ -24,16 +24,19 @@ fn algorithms(mechanism: ScramMechanism) -> (hmac::Algorithm, pbkdf2::Algorithm)
 }
 
 fn mac(mechanism: ScramMechanism, key: &[u8], message: &str) -> Vec<u8> {
-    hmac::sign(&hmac::Key::new(algorithms(mechanism).0, key), message.as_bytes()).as_ref().to_vec()
+    let (algorithm, _) = algorithms(mechanism);
+    hmac::sign(&hmac::Key::new(algorithm, key), message.as_bytes()).as_ref().to_vec()
 }
 
 fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> Vec<u8> {
-    digest::digest(algorithms(mechanism).0.digest_algorithm(), bytes).as_ref().to_vec()
+    let (algorithm, _) = algorithms(mechanism);
+    digest::digest(algorithm.digest_algorithm(), bytes).as_ref().to_vec()
 }
 
 /// The length of the mechanism's keys, proofs and salted passwords.
 pub fn key_bytes(mechanism: ScramMechanism) -> usize {
-    algorithms(mechanism).0.digest_algorithm().output_len()
+    let (algorithm, _) = algorithms(mechanism);
+    algorithm.digest_algorithm().output_len()
 }
 
 pub(super) fn salt_from(random: &[u8]) -> Vec<u8> {
@@ -52,7 +55,8 @@ pub(super) fn random_nonce() -> String {
 pub fn salted_password(mechanism: ScramMechanism, password: &[u8], salt: &[u8], iterations: u32) -> Zeroizing<Vec<u8>> {
     let mut salted = Zeroizing::new(vec![0; key_bytes(mechanism)]);
     let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
-    pbkdf2::derive(algorithms(mechanism).1, iterations, salt, password, &mut salted);
+    let (_, algorithm) = algorithms(mechanism);
+    pbkdf2::derive(algorithm, iterations, salt, password, &mut salted);
     salted
 }
 

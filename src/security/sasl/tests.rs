@@ -1,4 +1,4 @@
-//! The mechanisms against the RFC's vectors, known attacks and damaged messages.
+//! Tests the SASL mechanisms against the RFCs' vectors, known attacks and damaged messages.
 
 use super::client::{ClientCredentials, ClientExchange};
 use super::exchange::ScramChallenge;

@@ -227,6 +227,7 @@ impl Acceptor {
         let certificate = store::parse(der).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
         let subject = distinguished_name(certificate.subject());
         let name = rules.apply(&subject).ok_or_else(|| HandshakeError::Unmapped(describe(der)))?;
+        // X.509 version 1 is encoded as 0. It has no extensions, so it cannot mark itself as a CA.
         let is_version_1_root = certificate.version().0 == 0 && certificate.subject() == certificate.issuer();
         if certificate.is_ca() || is_version_1_root {
             let [name, command] = [describe(der), Purpose::Client.reissue_command()];

@@ -77,6 +77,7 @@ impl Revocations {
         let mut lists: Vec<Arc<List>> =
             self.file.revocation_lists(&contents)?.into_iter().map(parse).collect::<Result<_, _>>()?;
         let mut previous = self.loaded.load().lists.clone();
+        // A CA's old list stays in force if all of its new lists are wrongly signed.
         previous.retain(|old| {
             let mut successors = lists.iter().filter(|new| new.issuer == old.issuer).peekable();
             !old.has_wrong_signature && successors.peek().is_some() && successors.all(|new| new.has_wrong_signature)

@@ -96,6 +96,7 @@ impl Store {
     pub fn revocation_lists(&self, contents: &[Content]) -> Result<Vec<Vec<u8>>, String> {
         let mut lists = Vec::new();
         for content in contents {
+            // DER starts with a long ASN.1 sequence, which PEM text never does.
             if let [0x30, 0x81..=0x84, ..] = content[..] {
                 lists.push(content.to_vec());
                 continue;
@@ -118,6 +119,7 @@ impl Store {
         let mut entries = Entries::default();
         for content in contents {
             match content[..] {
+                // The magic numbers of JKS and JCEKS.
                 [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
                     entries.add_jks(content, self.password.as_ref())?;
                 }

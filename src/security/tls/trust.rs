@@ -222,6 +222,7 @@ fn exceeds_path_length(certificate: &Certificate, below: &[&Certificate]) -> boo
 
 fn missing_usage(certificate: &Certificate, purpose: Purpose, is_leaf: bool) -> Option<&'static str> {
     use ParsedExtension::{ExtendedKeyUsage, KeyUsage, NSCertType, ParseError};
+    // The OIDs of keyUsage, extendedKeyUsage and nsCertType.
     const USAGE_EXTENSIONS: [&str; 3] = ["2.5.29.15", "2.5.29.37", "2.16.840.1.113730.1.1"];
     let Ok(parsed) = store::parse(&certificate.der) else { return Some("a valid encoding") };
     parsed.extensions().iter().find_map(|extension| match (extension.parsed_extension(), purpose) {

@@ -1,4 +1,5 @@
-//! The schedule on its own, and attempts on a real log with an in-memory bucket.
+//! Tests uploads to tiered storage: the schedule on its own, and attempts on a real log with an
+//! in-memory bucket.
 
 mod rollback;
 

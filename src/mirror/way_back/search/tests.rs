@@ -1,5 +1,6 @@
-//! Copies random logs back to their source, translates every offset, and compares the result with
-//! the offset at which each record was written.
+//! Tests the translation of group offsets for a mirror's return. Each test copies random logs back
+//! to their source, translates every offset, and compares the result with the offset at which each
+//! record was written.
 
 use super::super::checkpoint::{Checkpoint, Lookup};
 use super::*;
@@ -8,9 +9,10 @@ use rookery_protocol::batch::{RecordBatchBuilder, TransactionMarker};
 use rookery_protocol::messages::fetch::AbortedTransaction;
 use std::sync::atomic::Ordering;
 
-const OWN: i64 = 7;
-const OTHER: i64 = 8;
+const RETURN_PRODUCER: i64 = 7;
+const OTHER_PRODUCER: i64 = 8;
 
+/// A seeded random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -98,19 +100,20 @@ async fn translate_all(seeds: u64, conditions: Conditions) -> Totals {
         for batch in committed.chunks(1 + dice.below(7) as usize) {
             let values: Vec<i64> = batch.iter().copied().map(value).collect();
             match dice.below(6) {
-                0 => drop(source.write(dice, OWN, &values.repeat(5), false)),
+                0 => drop(source.write(dice, RETURN_PRODUCER, &values.repeat(5), false)),
                 1 => drop(source.write(dice, -1, &[-1], true)),
-                2 if conditions.has_other_producer_ids => drop(source.write(dice, OTHER, &[-1, -1], true)),
+                2 if conditions.has_other_producer_ids => drop(source.write(dice, OTHER_PRODUCER, &[-1, -1], true)),
                 _ => {}
             }
-            let producer = if conditions.has_other_producer_ids && batch[0] < 20 { OTHER } else { OWN };
+            let producer =
+                if conditions.has_other_producer_ids && batch[0] < 20 { OTHER_PRODUCER } else { RETURN_PRODUCER };
             copies.extend(batch.iter().copied().zip(source.write(dice, producer, &values, true)));
         }
         // Compaction keeps the last record.
         let [last, copy] = [&mut local, &mut source].map(|writer| {
             writer.removed = 0;
             writer.log.start = if conditions.has_retention { dice.below(2) * dice.below(writer.end) } else { 0 };
-            writer.write(dice, OWN, &[value(1000)], true)
+            writer.write(dice, RETURN_PRODUCER, &[value(1000)], true)
         });
         copies.insert(last.start, copy.start);
 
@@ -119,7 +122,7 @@ async fn translate_all(seeds: u64, conditions: Conditions) -> Totals {
             local: &local.log,
             source: &source.log,
             decompressors: &decompressors,
-            producer_id: OWN,
+            producer_id: RETURN_PRODUCER,
             fingerprints_max,
         };
         let spans: Vec<_> = (0..local.end).map(|at| Span { unread: at..local.end, source: 0..copy.end }).collect();
@@ -175,7 +178,8 @@ async fn a_checkpoint_of_version_0_3_translates_a_rewind_without_reading_the_who
     let checkpoint = Checkpoint::decode("id/1/0", "id/1/0 0:0 3e8:4e1").unwrap().unwrap();
     let Lookup::Between(span) = checkpoint.look_up(981) else { panic!("981 has no anchor") };
     let decompressors = &Decompressors::default();
-    let search = Search { local: &local, source: &source, decompressors, producer_id: OWN, fingerprints_max: 1 };
+    let search =
+        Search { local: &local, source: &source, decompressors, producer_id: RETURN_PRODUCER, fingerprints_max: 1 };
     assert_eq!(search.translate(&[span]).await.unwrap()[&981], Translation { offset: 1226, is_exact: true });
     assert!([local, source].iter().all(|log| log.fetches.load(Ordering::Relaxed) < 10));
 }

@@ -1,4 +1,4 @@
-//! The rules of registration, deletion, configs and modes.
+//! Tests the schema registry's rules for registration, deletion, configs and modes.
 
 use super::*;
 

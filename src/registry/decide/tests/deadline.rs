@@ -1,4 +1,5 @@
-//! The CPU deadline refuses new work, and never affects a stored schema.
+//! Tests that the schema registry's CPU deadline refuses new work, and never affects a stored
+//! schema.
 
 use super::*;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! How the registry's memory limit is shared among topics, so that one cannot starve the others.
+//! Tests how the schema registry's memory limit is shared among topics, so that one cannot starve
+//! the others.
 
 use super::*;
 

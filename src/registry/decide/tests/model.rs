@@ -1,4 +1,5 @@
-//! Seeded histories of changes, torn writes, compaction and restores.
+//! Tests that a schema id keeps its schema through seeded histories of changes, torn writes,
+//! compaction and restores.
 
 use super::*;
 use crate::StoredVersion;

@@ -115,6 +115,7 @@ impl World {
         let first_leaders = TOPICS.map(|name| (name, NodeId(self.rng.random_range(1..=NODES))));
         let topics = first_leaders.map(|(name, leader)| topics::new_topic(name, leader, is_unclean)).into();
         self.request(0, 7, &CreateTopicsRequest { topics, ..Default::default() })?;
+        // Looking up a group (0) and a transaction (1) coordinator creates their topics.
         for key_type in [0, 1] {
             self.request(0, 3, &FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() })?;
         }

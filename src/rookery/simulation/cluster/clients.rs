@@ -130,8 +130,9 @@ impl World {
         // A lost record may be an earlier attempt at the same offset in an earlier leader epoch.
         // That does not count as a copy of this record.
         let present = self.machines.iter().filter_map(|m| m.on_disk(id, find)).max();
-        let had = |m: &Machine| m.gone.get(&id).and_then(|gone| find(gone)).is_some_and(|gone| Some(gone) >= present);
-        let held = |m: &Machine| m.on_disk(id, find).is_some() || had(m);
+        let had_on_lost_disk =
+            |m: &Machine| m.gone.get(&id).and_then(|gone| find(gone)).is_some_and(|gone| Some(gone) >= present);
+        let held = |m: &Machine| m.on_disk(id, find).is_some() || had_on_lost_disk(m);
         let copies = self.machines.iter().filter(|m| held(m)).count();
         self.network.trace.note(|| format!("{} ack {value} at {offset} of {}", self.now, id.partition));
         let pause = self.rng.random_range(0..60);

@@ -302,10 +302,15 @@ impl World {
     /// Corrupts a committed batch that the other two machines also hold. Two copies of the same
     /// data are never corrupt at once.
     fn corrupt(&mut self, at: usize) {
-        let elsewhere = self.corrupt_batches.iter().any(|batch| batch.at != at);
+        let is_corrupt_elsewhere = self.corrupt_batches.iter().any(|batch| batch.at != at);
         let lost = self.machines.iter().any(|machine| machine.lost || !machine.voting.is_settled());
-        let few = self.desired_state.least_insync < MIN_INSYNC;
-        if elsewhere || lost || few || self.machines[at].process.is_none() || self.partitions.is_empty() {
+        let is_min_insync_lowered = self.desired_state.least_insync < MIN_INSYNC;
+        if is_corrupt_elsewhere
+            || lost
+            || is_min_insync_lowered
+            || self.machines[at].process.is_none()
+            || self.partitions.is_empty()
+        {
             return;
         }
         let ids: Vec<TopicIdPartition> = self.partitions.keys().copied().collect();
@@ -383,12 +388,16 @@ impl World {
     /// Whether a machine can lose its disk without the loss of any committed data.
     fn can_lose_disk(&self, at: usize) -> bool {
         let id = self.machines[at].id;
-        let spared = self.all_partitions(|p| has_other_candidate(p, id));
+        let has_other_candidates = self.all_partitions(|p| has_other_candidate(p, id));
         let others_are_intact = self.machines.iter().all(|m| m.id == id || (!m.lost && m.voting.is_settled()));
         // The only in-sync or intact copy must not be lost.
-        let needed =
+        let may_have_only_copy =
             self.desired_state.least_insync < MIN_INSYNC || self.corrupt_batches.iter().any(|batch| batch.at != at);
-        !needed && spared && others_are_intact && self.machines[at].voting.is_settled() && !self.machines[at].lost
+        !may_have_only_copy
+            && has_other_candidates
+            && others_are_intact
+            && self.machines[at].voting.is_settled()
+            && !self.machines[at].lost
     }
 
     /// Fails the disk of a running process in the middle of a commit and brings it back empty,

@@ -24,7 +24,7 @@ const TOPIC: &str = "links";
 const STALL_MAX_MS: u64 = 2_000;
 /// How long a cut lasts: long enough for the link's connections to time out.
 const CUT_MS: u64 = 7_000;
-/// The directions that each case cuts, between machines counted from the controller.
+/// The directions (from, to) that each case cuts. Machine 0 is the controller.
 const CUTS: [&[(usize, usize)]; 7] = [
     &[(1, 0), (0, 1), (1, 2), (2, 1)],
     &[(0, 1), (1, 0), (0, 2), (2, 0)],

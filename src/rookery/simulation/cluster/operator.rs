@@ -78,7 +78,7 @@ impl World {
         if self.topic.is_none() {
             self.create_topic();
         } else if self.now.is_multiple_of(50) {
-            self.follow_wishes();
+            self.request_desired_state();
         }
         for at in 0..self.machines.len() {
             self.ensure_voter(at);
@@ -215,7 +215,7 @@ impl World {
         topic.iter().filter(|(_, p)| lacks_a_broker(p)).map(everywhere).collect()
     }
 
-    fn follow_wishes(&mut self) {
+    fn request_desired_state(&mut self) {
         if self.desired_state.pending_request.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }

@@ -27,7 +27,7 @@ use rookery_testing::invariants::{AckedDurable, Record};
 use rookery_testing::{every_seed, seeds};
 use uuid::Uuid;
 
-/// The acknowledged records of histories that have ended.
+/// The acknowledged records of histories that have ended, which the cluster must still have.
 type Owed = Vec<(TopicIdPartition, AckedDurable)>;
 
 /// A rolled-back and a lagging replica continue before the complete one returns.

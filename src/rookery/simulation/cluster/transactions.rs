@@ -62,6 +62,7 @@ impl World {
 
     /// Starts the creation of both coordinators' topics.
     pub(super) fn create_internal_topics(&mut self) -> Result<(), Violation> {
+        // 0 is a group, and 1 a transactional id.
         for key_type in [0, 1] {
             self.request(0, 3, &FindCoordinatorRequest { key: "any".into(), key_type, ..Default::default() })?;
         }

@@ -178,6 +178,7 @@ impl World {
         Ok(())
     }
 
+    /// Every member of an ISR or ELR must have all committed records on its disk.
     fn check_candidates(&self) -> Result<(), Violation> {
         let Some(image) = self.history.newest() else { return Ok(()) };
         for (id, invariants) in &self.partitions {
@@ -222,10 +223,12 @@ impl World {
         partitions.peek().is_some() && partitions.all(|(_, partition)| holds(partition))
     }
 
+    /// Whether the cluster has fully recovered: every node runs and votes, all metadata and logs
+    /// are equal, every ISR is full, and no producer waits.
     pub(super) fn is_whole(&self) -> bool {
         let voters = self.machines.iter().all(|m| m.voting.is_settled() && m.process.is_some() && !m.lost);
         let images: Vec<_> = self.machines.iter().filter_map(|m| Some(m.process.as_ref()?.image())).collect();
-        let same = images.windows(2).all(|pair| pair[0].offset == pair[1].offset);
+        let has_same_metadata = images.windows(2).all(|pair| pair[0].offset == pair[1].offset);
         let in_sync = self.all_partitions(|p| p.isr.len() == NODES as usize && p.has_leader());
         let idle = self.producers.iter().all(|p| matches!(p.state, ProducerState::Idle { .. }));
         let ends = self.partitions.keys().all(|id| {
@@ -234,7 +237,7 @@ impl World {
             ends.len() == NODES as usize && ends.iter().all(|end| *end == ends[0])
         });
         let intact = self.corrupt_batches.is_empty();
-        voters && intact && same && in_sync && idle && ends
+        voters && intact && has_same_metadata && in_sync && idle && ends
     }
 
     pub(super) fn final_checks(&self) -> Result<(), Violation> {

@@ -1,4 +1,4 @@
-//! Random schemas and payloads, intact and damaged.
+//! Tests Avro with random schemas and payloads, intact and damaged.
 
 use rand::RngExt;
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! Tables and seeded fuzzing. `tests/clients/schemas/avro_oracle.py` compares with Java's library.
+//! Helpers for the Avro tests. `tests/clients/schemas/avro_oracle.py` compares with Java's library.
 //!
 //! The JSON in these tests has `'` in place of `"`.
 

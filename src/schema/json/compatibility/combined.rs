@@ -80,6 +80,7 @@ impl<'a> Check<'a> {
         findings
     }
 
+    /// Looks for a branch of the reader's union that accepts all of `written`, which has one type.
     fn some_branch(&mut self, branches: &[NodeId], exclusive: bool, written: &WriterValues) -> Findings {
         let narrowed = Rule::Stricter("SUM_TYPE_NARROWED", if exclusive { "oneOf" } else { "anyOf" });
         if self.unsplit(written).is_some() {

@@ -10,6 +10,9 @@
 //!
 //! A comparison that is in progress is assumed to succeed, which ends recursion. If it fails, the
 //! successes recorded since its start are discarded.
+//!
+//! In this module, `ours` and `node` belong to the reader, and `theirs` and `written` to the
+//! writer.
 
 mod combined;
 mod finding;

@@ -53,30 +53,40 @@ impl<'a> Check<'a> {
         let longest = self.max_items(&parts);
         let integers = shared & FRACTION == 0;
         let bound = |bound: Option<Bound>| if integers { bound.map(Bound::for_integers) } else { bound };
-        let mut need = |types: u8, rule, keyword, implied: &dyn Fn(&Assertions) -> bool| {
-            if shared & types != 0 && !implied(&Assertions::default()) && !parts.iter().any(|w| implied(&w.asserts)) {
+        // Reports `rule` unless one of the writer's parts implies the reader's `keyword`.
+        let mut require = |types: u8, rule, keyword, implied: &dyn Fn(&Assertions) -> bool| {
+            if shared & types != 0
+                && !implied(&Assertions::default())
+                && !parts.iter().any(|theirs| implied(&theirs.asserts))
+            {
                 findings.add(Rule::Stricter(rule, keyword));
             }
         };
         if let Some(values) = &ours.values {
-            need(types::ALL, "ENUM_ARRAY_NARROWED", "enum", &|w| {
-                w.values.as_ref().is_some_and(|w| w.is_subset(values))
+            require(types::ALL, "ENUM_ARRAY_NARROWED", "enum", &|theirs| {
+                theirs.values.as_ref().is_some_and(|theirs| theirs.is_subset(values))
             });
         }
         if let Some(divisor) = ours.multiple_of.filter(|by| !(integers && Number::integer(1).is_multiple_of(*by))) {
-            let implied = |w: &Assertions| w.multiple_of.is_some_and(|w| w.is_multiple_of(divisor));
-            need(NUMBER, "MULTIPLE_OF_CHANGED", "multipleOf", &implied);
+            let implied = |theirs: &Assertions| theirs.multiple_of.is_some_and(|theirs| theirs.is_multiple_of(divisor));
+            require(NUMBER, "MULTIPLE_OF_CHANGED", "multipleOf", &implied);
         }
-        need(NUMBER, "MINIMUM_INCREASED", "minimum", &|w| bound(w.minimum) >= ours.minimum);
-        need(NUMBER, "MAXIMUM_DECREASED", "maximum", &|w| bound(w.maximum) >= ours.maximum);
-        need(STRING, "MIN_LENGTH_INCREASED", "minLength", &|w| w.length.min >= ours.length.min);
-        need(STRING, "MAX_LENGTH_DECREASED", "maxLength", &|w| w.length.max <= ours.length.max);
-        need(STRING, "PATTERN_CHANGED", "pattern", &|w| ours.pattern.is_none() || w.pattern == ours.pattern);
-        need(ARRAY, "MIN_ITEMS_INCREASED", "minItems", &|w| w.items.min >= ours.items.min);
-        need(ARRAY, "MAX_ITEMS_DECREASED", "maxItems", &|_| longest <= ours.items.max);
-        need(ARRAY, "UNIQUE_ITEMS_ADDED", "uniqueItems", &|w| w.unique || !ours.unique);
-        need(OBJECT, "MIN_PROPERTIES_INCREASED", "minProperties", &|w| w.properties.min >= ours.properties.min);
-        need(OBJECT, "MAX_PROPERTIES_DECREASED", "maxProperties", &|w| w.properties.max <= ours.properties.max);
+        require(NUMBER, "MINIMUM_INCREASED", "minimum", &|theirs| bound(theirs.minimum) >= ours.minimum);
+        require(NUMBER, "MAXIMUM_DECREASED", "maximum", &|theirs| bound(theirs.maximum) >= ours.maximum);
+        require(STRING, "MIN_LENGTH_INCREASED", "minLength", &|theirs| theirs.length.min >= ours.length.min);
+        require(STRING, "MAX_LENGTH_DECREASED", "maxLength", &|theirs| theirs.length.max <= ours.length.max);
+        require(STRING, "PATTERN_CHANGED", "pattern", &|theirs| {
+            ours.pattern.is_none() || theirs.pattern == ours.pattern
+        });
+        require(ARRAY, "MIN_ITEMS_INCREASED", "minItems", &|theirs| theirs.items.min >= ours.items.min);
+        require(ARRAY, "MAX_ITEMS_DECREASED", "maxItems", &|_| longest <= ours.items.max);
+        require(ARRAY, "UNIQUE_ITEMS_ADDED", "uniqueItems", &|theirs| theirs.unique || !ours.unique);
+        require(OBJECT, "MIN_PROPERTIES_INCREASED", "minProperties", &|theirs| {
+            theirs.properties.min >= ours.properties.min
+        });
+        require(OBJECT, "MAX_PROPERTIES_DECREASED", "maxProperties", &|theirs| {
+            theirs.properties.max <= ours.properties.max
+        });
         findings
     }
 

@@ -1,4 +1,5 @@
-//! Generated schemas and payloads. The `jsonschema` crate is the reference for what is valid.
+//! Tests JSON Schema with generated schemas and payloads. The `jsonschema` crate is the reference
+//! for what is valid.
 
 use rand::RngExt;
 use rand::rngs::StdRng;

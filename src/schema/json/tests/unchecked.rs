@@ -1,4 +1,5 @@
-//! A keyword that is not checked causes no refusal, and the keywords around it still do.
+//! Tests that a JSON Schema keyword that is not checked causes no refusal, while the keywords
+//! around it still do.
 
 use super::*;
 

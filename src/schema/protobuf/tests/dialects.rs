@@ -1,4 +1,4 @@
-//! What `protoc` compiles and the libraries do not: some names, and editions.
+//! Tests Protobuf that `protoc` compiles and the libraries do not: some names, and editions.
 
 use super::*;
 

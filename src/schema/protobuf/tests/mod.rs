@@ -1,4 +1,4 @@
-//! Three schemas in canonical form, which cover the language, and the tests that use them.
+//! Helpers for the Protobuf tests, and three schemas in canonical form that cover the language.
 
 mod compatibility;
 mod dialects;

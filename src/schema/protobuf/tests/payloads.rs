@@ -1,4 +1,5 @@
-//! Validation and the JSON mapping, with `prost-reflect` as the oracle.
+//! Tests the validation of Protobuf payloads and their JSON mapping, with `prost-reflect` as the
+//! oracle.
 
 use super::*;
 use prost_reflect::{DynamicMessage, SerializeOptions};

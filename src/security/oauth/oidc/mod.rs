@@ -315,8 +315,9 @@ impl OidcClient {
 /// The setting that names the groups claim; `None` without an issuer. The fallback keeps this login
 /// from avoiding the Deny of a group.
 pub(super) fn groups_setting(settings: &Scope) -> Option<&'static str> {
-    const OWN: &str = "http.oidc.groups.claim";
-    (!settings.text(ISSUER).is_empty()).then(|| if settings.text(OWN).is_empty() { groups::NAME } else { OWN })
+    const CONSOLE_CLAIM: &str = "http.oidc.groups.claim";
+    (!settings.text(ISSUER).is_empty())
+        .then(|| if settings.text(CONSOLE_CLAIM).is_empty() { groups::NAME } else { CONSOLE_CLAIM })
 }
 
 /// 43 characters that reveal neither the attempt nor the value for another purpose.

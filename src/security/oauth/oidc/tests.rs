@@ -1,4 +1,5 @@
-//! Responses that a correct provider never sends. `tests/console/oidc.spec.js` uses a real one.
+//! Tests the console's OIDC login against a mock provider, including responses that a correct one
+//! never sends. `tests/console/oidc.spec.js` uses a real one.
 
 use super::*;
 use crate::oauth::tests::{jwk, token};

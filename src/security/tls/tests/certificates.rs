@@ -1,4 +1,4 @@
-//! Unusual client certificates from OpenSSL.
+//! Tests TLS with unusual client certificates, which OpenSSL has generated.
 
 use super::*;
 use rustls::pki_types::{CertificateDer, pem::PemObject};

@@ -1,4 +1,4 @@
-//! Revocation lists, for new and for open connections.
+//! Tests certificate revocation lists, for new and for open connections.
 
 use super::vouching::{CA, Holder};
 use super::*;

@@ -1,4 +1,4 @@
-//! Which certificates may act as issuers, in each use of a truststore.
+//! Tests which certificates may act as issuers (*vouch* for others), in each use of a truststore.
 
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};

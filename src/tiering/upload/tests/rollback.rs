@@ -1,4 +1,5 @@
-//! Adoption from a bucket that also has an abandoned history. All records have one leader epoch.
+//! Tests how a restored log adopts its uploaded segments from a bucket that also has the records of
+//! an abandoned history. All records have one leader epoch.
 
 use super::*;
 use rookery_protocol::batch::{RecordBatchHeader, TransactionMarker};

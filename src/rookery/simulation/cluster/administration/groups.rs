@@ -65,7 +65,7 @@ pub(super) async fn follow_recreated_topic(client: Client) -> Result<(), Violati
     Ok(())
 }
 
-/// A retry finds nothing left to remove.
+/// Turns the error `absent` into success, because a retry finds nothing left to remove.
 fn ignoring(absent: ErrorCode, code: i16) -> i16 {
     if code == absent.code() { 0 } else { code }
 }

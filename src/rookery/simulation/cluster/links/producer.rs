@@ -27,8 +27,8 @@ impl World {
         let partition = self.machines[machine].replica(id)?;
         let process = self.machines[machine].running()?;
         process.wake_at(self.now);
-        let how = AppendRequest { acks: RequiredAcks::All, ..acks_of_leader(LeaderEpoch::NONE) };
-        let outcome = process.within(|| partition.append_as_leader(batch(&[1]), how)).ok()?;
+        let append_request = AppendRequest { acks: RequiredAcks::All, ..acks_of_leader(LeaderEpoch::NONE) };
+        let outcome = process.within(|| partition.append_as_leader(batch(&[1]), append_request)).ok()?;
         let AckWait::Committed(waiting) = outcome.wait else { unreachable!("acks=all waits for the high watermark") };
         Some(waiting)
     }

@@ -153,6 +153,7 @@ impl Audit {
         Ok(())
     }
 
+    /// Fails unless the manifest `root` and all that it names are stored. `by` is who needs them.
     fn require(&mut self, id: TopicIdPartition, root: ObjectId, by: &dyn std::fmt::Display) -> Result<(), Violation> {
         if !self.named.contains_key(&(id, root)) {
             let manifest = self.run(Manifest::read(&self.bucket, id, root))?;

@@ -85,6 +85,7 @@ impl CommittedLog {
         self.publish();
     }
 
+    /// Makes the uploaded records available to [`offloaded`].
     fn publish(&self) {
         if self.topic == TOPIC {
             UPLOADED.with_borrow_mut(|uploaded| uploaded.insert(self.id, self.uploaded_records()));

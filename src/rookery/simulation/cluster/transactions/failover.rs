@@ -1,4 +1,4 @@
-//! How long a killed broker delays a transactional producer, in simulated time.
+//! Tests how long a killed broker delays a transactional producer, in simulated time.
 
 use super::client::{Client, Stop};
 use super::producer::Producer;
