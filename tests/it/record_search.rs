@@ -30,7 +30,7 @@ fn create_topic(cluster: &Cluster, api: &Api, replicas: &Value) {
     search(cluster, api, &json!({}));
 }
 
-/// The value `n`, at `n` milliseconds after the epoch.
+/// Produces the value `n`, with a timestamp `n` milliseconds after `EPOCH_MS`.
 fn produce(api: &Api, partition: i64, n: i64) {
     let timestamp = format!("2100-01-01T00:00:00.{n:03}Z");
     let record = json!({ "partition_id": partition, "timestamp": timestamp, "value": { "type": "JSON", "data": n } });

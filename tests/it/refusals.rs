@@ -24,6 +24,7 @@ fn snapshot(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, SystemTime)> {
     files
 }
 
+/// Asserts that the start fails with exit code `code`, and a message that contains `part`.
 fn assert_refused(args: &[impl AsRef<str>], part: &str, code: i32) {
     let (message, status) = refused(args);
     assert!(message.contains(part), "expected {part:?}: {message}");
@@ -68,8 +69,8 @@ fn a_locked_damaged_or_foreign_directory_is_refused() {
     let data = cluster.data_dir(0);
     // A second process is refused while the node runs.
     let other_ports = free_ports();
-    let alone = format!("1@127.0.0.1:{}", other_ports[1]);
-    assert_refused(&server_args(1, Role::Both, &data, other_ports, &alone), "is in use by another process", 1);
+    let sole_voter = format!("1@127.0.0.1:{}", other_ports[1]);
+    assert_refused(&server_args(1, Role::Both, &data, other_ports, &sole_voter), "is in use by another process", 1);
     assert_eq!(cluster.consume("t"), expected(100));
     assert!(cluster.terminate(0).success());
 

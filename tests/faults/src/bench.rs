@@ -1,5 +1,5 @@
-//! What every measurement needs: the lab, topics with explicitly assigned leaders, clients, and a
-//! check for lost records.
+//! What every measurement needs: the lab (network namespaces), topics with explicitly assigned
+//! leaders, clients, and a check for lost records.
 
 use crate::cluster::Cluster;
 use crate::facts::Facts;
@@ -111,8 +111,8 @@ impl Bench {
         let mut lost = 0;
         for p in 0..target.partitions {
             let whole = self.read_partition(&cluster.brokers(), target, p)?;
-            let there: HashSet<i64> = whole.rows.iter().map(|(_, v)| *v).collect();
-            let gone = facts.acks.iter().filter(|a| a.p == p && !there.contains(&a.v)).count();
+            let stored: HashSet<i64> = whole.rows.iter().map(|(_, v)| *v).collect();
+            let gone = facts.acks.iter().filter(|a| a.p == p && !stored.contains(&a.v)).count();
             if gone > 0 {
                 report::print_line(&format!(
                     "{}, partition {p}: {gone} acknowledged records are not there",

@@ -19,11 +19,11 @@ const HTTP_PORT: u16 = 8090;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout of a health check, which a node responds to without waiting.
-const HEALTH_MAX: Duration = Duration::from_millis(500);
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for the cluster view. The node queries the voters, and waits for one that hangs.
-const VIEW_MAX: Duration = Duration::from_secs(3);
+const VIEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a controller transfer, which waits for the successor.
-const TRANSFER_MAX: Duration = Duration::from_secs(20);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Attempts per request, because one may time out on a busy machine.
 const ATTEMPTS: usize = 5;
 
@@ -231,7 +231,7 @@ impl Nodes {
 
     /// Makes another voter the active controller, with a request to the node `via`.
     pub fn transfer_controller(&self, via: i32) -> Result<()> {
-        let (status, body) = http::post(admin(via), "/admin/v1/quorum/transfer", "{}", TRANSFER_MAX)?;
+        let (status, body) = http::post(admin(via), "/admin/v1/quorum/transfer", "{}", TRANSFER_TIMEOUT)?;
         if status != 200 {
             bail!("the controller was not handed over: {body}");
         }
@@ -245,7 +245,7 @@ impl Nodes {
             None => "/admin/v1/events?limit=1".to_owned(),
         };
         let read_page = |id: i32| {
-            let (_, body) = http::get(admin(id), &path, VIEW_MAX)?;
+            let (_, body) = http::get(admin(id), &path, VIEW_TIMEOUT)?;
             serde_json::from_str::<EventPage>(&body).context("the response of /admin/v1/events")
         };
         // Use the node whose event log is furthest ahead.
@@ -339,7 +339,7 @@ pub fn peer(host: Port) -> String {
 
 /// The status and body of the readiness check of the node on `host`.
 pub fn readiness(host: Port) -> Result<(u16, String)> {
-    http::get((host.address(), HTTP_PORT).into(), "/health/ready", HEALTH_MAX)
+    http::get((host.address(), HTTP_PORT).into(), "/health/ready", HEALTH_TIMEOUT)
 }
 
 /// Each node has a rack of its own.
@@ -354,7 +354,7 @@ pub fn counter(id: i32, name: &str) -> Result<u64> {
 
 /// A node's integer metrics without labels; each is `None` until it is first set.
 pub fn metrics<const N: usize>(id: i32, names: [&str; N]) -> Result<[Option<u64>; N]> {
-    let (_, text) = http::get(admin(id), "/metrics", VIEW_MAX)?;
+    let (_, text) = http::get(admin(id), "/metrics", VIEW_TIMEOUT)?;
     Ok(names.map(|name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())))
 }
 
@@ -384,14 +384,14 @@ pub fn voters(via: i32) -> Result<Vec<i32>> {
     struct Quorum {
         voters: Vec<ControllerView>,
     }
-    let (_, body) = http::get(admin(via), "/admin/v1/quorum", VIEW_MAX)?;
+    let (_, body) = http::get(admin(via), "/admin/v1/quorum", VIEW_TIMEOUT)?;
     let quorum: Quorum = serde_json::from_str(&body).context(body)?;
     Ok(quorum.voters.iter().map(|voter| voter.node_id).collect())
 }
 
 /// Whether the node responds over HTTP.
 pub fn live(id: i32) -> bool {
-    http::get(admin(id), "/health/live", HEALTH_MAX).is_ok()
+    http::get(admin(id), "/health/live", HEALTH_TIMEOUT).is_ok()
 }
 
 /// The node's reason for not being ready. `None` if it is ready, or does not respond even after
@@ -407,6 +407,6 @@ pub fn state(stat: &str) -> Option<char> {
 }
 
 fn view(id: i32) -> Result<View> {
-    let (_, body) = http::get(admin(id), "/admin/v1/cluster", VIEW_MAX)?;
+    let (_, body) = http::get(admin(id), "/admin/v1/cluster", VIEW_TIMEOUT)?;
     serde_json::from_str(&body).context("the response of /admin/v1/cluster")
 }

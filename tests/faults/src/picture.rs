@@ -6,6 +6,7 @@ use crate::history::{Header, Time};
 use crate::run::seconds;
 use std::fmt::Write;
 
+// In pixels: the width, the side margins, a panel's height, the top margin, and the panel gap.
 const WIDTH: f64 = 1400.0;
 const LEFT: f64 = 70.0;
 const RIGHT: f64 = 20.0;

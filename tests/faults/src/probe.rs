@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-const ATTEMPT: Duration = Duration::from_millis(200);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
 /// The backoff after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(5);
 /// The timeout of one write. A leader that hands over responds or exits within it.
-const WRITE_MAX: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between a writer's records. It measures timing, not throughput.
 const WRITE_PAUSE: Duration = Duration::from_millis(2);
 
@@ -31,7 +31,7 @@ pub fn first_ack(nodes: &[i32], topic: &str, p: i32, values: Value, timeout: Dur
             let (id, topic, first, values) = (*id, topic.to_owned(), Arc::clone(&first), Arc::clone(&values));
             std::thread::spawn(move || {
                 while first.load(Ordering::Relaxed) == Time::MAX && Instant::now() < end {
-                    let deadline = Instant::now() + ATTEMPT;
+                    let deadline = Instant::now() + ATTEMPT_TIMEOUT;
                     let value = values.fetch_add(1, Ordering::Relaxed);
                     let tried =
                         Wire::open(address(id), deadline).and_then(|mut w| w.produce(&topic, p, value, deadline));
@@ -68,7 +68,7 @@ impl Writers {
         let start = |id: &i32| {
             let (id, topic, stop, values, acks) =
                 (*id, topic.to_owned(), Arc::clone(&stop), Arc::clone(&values), Arc::clone(&acks));
-            std::thread::spawn(move || write_on(id, &topic, p, &stop, &values, &acks))
+            std::thread::spawn(move || write_until_stopped(id, &topic, p, &stop, &values, &acks))
         };
         Writers { threads: nodes.iter().map(start).collect(), stop, acks }
     }
@@ -100,10 +100,10 @@ impl Writers {
     }
 }
 
-fn write_on(id: i32, topic: &str, p: i32, stop: &AtomicBool, values: &AtomicI64, acks: &Acks) {
+fn write_until_stopped(id: i32, topic: &str, p: i32, stop: &AtomicBool, values: &AtomicI64, acks: &Acks) {
     let mut open = None;
     while !stop.load(Ordering::Relaxed) {
-        let deadline = Instant::now() + WRITE_MAX;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
         let value = values.fetch_add(1, Ordering::Relaxed);
         let wire = open.take().map_or_else(|| Wire::open(address(id), deadline), Ok);
         let tried = wire.and_then(|mut wire| Ok((wire.produce(topic, p, value, deadline)?, wire)));

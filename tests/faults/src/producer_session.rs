@@ -10,9 +10,9 @@ use rookery_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest, InitP
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-const INIT_PRODUCER_ID: i16 = 2;
-const ADD_PARTITIONS_TO_TXN: i16 = 3;
-const END_TXN: i16 = 3;
+const INIT_PRODUCER_ID_VERSION: i16 = 2;
+const ADD_PARTITIONS_TO_TXN_VERSION: i16 = 3;
+const END_TXN_VERSION: i16 = 3;
 const TIMEOUT_MS: i32 = 15_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -41,7 +41,7 @@ impl Session {
             ..Default::default()
         };
         let ids = call(&nodes, "InitProducerId", |wire, deadline| {
-            wire.request(&request, INIT_PRODUCER_ID, deadline).map(|response| (response.error_code, response))
+            wire.request(&request, INIT_PRODUCER_ID_VERSION, deadline).map(|response| (response.error_code, response))
         })?;
         let sequences = HashMap::new();
         Ok(Self {
@@ -64,7 +64,8 @@ impl Session {
                 ..Default::default()
             };
             call(&self.nodes, "AddPartitionsToTxn", |wire, deadline| {
-                let topics = wire.request(&request, ADD_PARTITIONS_TO_TXN, deadline)?.results_by_topic_v3_and_below;
+                let topics =
+                    wire.request(&request, ADD_PARTITIONS_TO_TXN_VERSION, deadline)?.results_by_topic_v3_and_below;
                 let result = topics.first().and_then(|topic| topic.results_by_partition.first());
                 Ok((result.context("the response names no partition")?.partition_error_code, ()))
             })?;
@@ -84,7 +85,9 @@ impl Session {
         let Self { producer_id, producer_epoch, .. } = *self;
         let transactional_id = self.transactional_id.context("the producer is not transactional")?.into();
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-        call(&self.nodes, "EndTxn", |wire, deadline| Ok((wire.request(&request, END_TXN, deadline)?.error_code, ())))
+        call(&self.nodes, "EndTxn", |wire, deadline| {
+            Ok((wire.request(&request, END_TXN_VERSION, deadline)?.error_code, ()))
+        })
     }
 }
 

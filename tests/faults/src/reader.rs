@@ -17,12 +17,12 @@ use rookery_protocol::messages::{
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-const LIST_OFFSETS: i16 = 5;
-const FETCH: i16 = 11;
-const FIND_COORDINATOR: i16 = 3;
+const LIST_OFFSETS_VERSION: i16 = 5;
+const FETCH_VERSION: i16 = 11;
+const FIND_COORDINATOR_VERSION: i16 = 3;
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
-const OFFSET_FETCH: i16 = 7;
+const OFFSET_FETCH_VERSION: i16 = 7;
 /// The timestamp that lists the log start offset.
 pub const EARLIEST: i64 = -2;
 /// The timestamp that lists the high watermark, or the last stable offset.
@@ -110,7 +110,7 @@ impl Leader {
             }],
             ..Default::default()
         };
-        let response = self.wire.request(&request, LIST_OFFSETS, Instant::now() + RESPONSE_TIMEOUT)?;
+        let response = self.wire.request(&request, LIST_OFFSETS_VERSION, Instant::now() + RESPONSE_TIMEOUT)?;
         let part = response.topics.first().and_then(|t| t.partitions.first());
         let part = part.with_context(|| format!("the response lacks partition {p}"))?;
         if part.error_code != 0 {
@@ -156,7 +156,7 @@ impl Leader {
             }],
             ..Default::default()
         };
-        let response = self.wire.request(&request, FETCH, Instant::now() + RESPONSE_TIMEOUT)?;
+        let response = self.wire.request(&request, FETCH_VERSION, Instant::now() + RESPONSE_TIMEOUT)?;
         let part = response.responses.into_iter().flat_map(|t| t.partitions).next();
         part.with_context(|| format!("the response lacks partition {p}"))
     }
@@ -238,7 +238,7 @@ pub fn find_coordinator(wire: &mut Wire, group: &str, deadline: Instant) -> Resu
 
 fn find_key(wire: &mut Wire, key_type: i8, key: &str, deadline: Instant) -> Result<i32> {
     let find = FindCoordinatorRequest { key: SmolStr::new(key), key_type, ..Default::default() };
-    let found = wire.request(&find, FIND_COORDINATOR, deadline)?;
+    let found = wire.request(&find, FIND_COORDINATOR_VERSION, deadline)?;
     if found.error_code != 0 {
         bail!("the coordinator of {key}: {}", explain(found.error_code));
     }
@@ -266,7 +266,7 @@ pub fn fetch_offsets(
         require_stable,
         ..Default::default()
     };
-    let reply = wire.request(&request, OFFSET_FETCH, deadline)?;
+    let reply = wire.request(&request, OFFSET_FETCH_VERSION, deadline)?;
     if reply.error_code != 0 {
         bail!("the offsets of group {group}: {}", explain(reply.error_code));
     }

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// The maximum number of anomalies shown per kind.
-const SHOWN: usize = 5;
+const SHOWN_PER_KIND: usize = 5;
 
 /// How a run ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -174,9 +174,12 @@ struct Row {
     operations: usize,
     unknown: usize,
     anomalies: usize,
+    /// The longest time without an acknowledgement.
     gap: Option<Time>,
+    /// The longest time from healing until the cluster and the clients had recovered.
     normal: Option<Time>,
     never_normal: bool,
+    /// The injections without evidence of an effect.
     unseen: usize,
     effect: String,
 }
@@ -284,11 +287,11 @@ fn details(anomalies: &[Anomaly]) {
     print_line("");
     for of in anomalies.chunk_by(|a, b| a.name == b.name) {
         let name = of[0].name;
-        for anomaly in of.iter().take(SHOWN) {
+        for anomaly in of.iter().take(SHOWN_PER_KIND) {
             print_line(&format!("{name} at {}: {}", anomaly.t, anomaly.what));
         }
-        if of.len() > SHOWN {
-            print_line(&format!("{name}: {} more", of.len() - SHOWN));
+        if of.len() > SHOWN_PER_KIND {
+            print_line(&format!("{name}: {} more", of.len() - SHOWN_PER_KIND));
         }
     }
 }

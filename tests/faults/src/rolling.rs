@@ -77,10 +77,10 @@ fn run_repetition(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArgum
     let target = bench.topic(nodes, "rolling", &[1, 2, 3, 1, 2, 3])?;
     let probed = bench.topic(nodes, "handover", &[1, 2, 3])?;
     let mut clients = Vec::new();
-    let share = arguments.rate / arguments.clients.len() as f64;
+    let rate_per_library = arguments.rate / arguments.clients.len() as f64;
     for (writer, library) in (1..).zip(&arguments.clients) {
         for role in [Role::Producer, Role::Consumer, Role::Member] {
-            clients.push(bench.client(*library, role, share, writer, &target)?);
+            clients.push(bench.client(*library, role, rate_per_library, writer, &target)?);
         }
     }
     for producer in clients.iter_mut().filter(|c| c.plan.role == Role::Producer) {
@@ -155,10 +155,10 @@ fn record_results(
     bench.store(&of, "SIGTERM → gone", Unit::Seconds, None, exited)?;
     let mut gap_texts = Vec::new();
     for library in &arguments.clients {
-        let theirs = |name: &str| name.contains(&format!("-{}-", library.name()));
-        let by: Vec<_> = history.by.iter().filter(|(name, _)| theirs(name)).cloned().collect();
-        let mine = History { by, ..History::default() };
-        let facts = Facts::of(&mine);
+        let is_of_library = |name: &str| name.contains(&format!("-{}-", library.name()));
+        let by: Vec<_> = history.by.iter().filter(|(name, _)| is_of_library(name)).cloned().collect();
+        let library_history = History { by, ..History::default() };
+        let facts = Facts::of(&library_history);
         let mut gaps = Vec::new();
         for r in restarts {
             let gap = report::longest_gap(&facts, r.began, r.healthy);
@@ -169,10 +169,10 @@ fn record_results(
         let name = library.name();
         bench.store(&of, &format!("longest gap, {name}"), Unit::Milliseconds, Goal::of(None, 400.0), gaps)?;
         // Errors during a client's startup are unrelated to the restarts.
-        let errors = errors_since(&mine, restarts.first().map_or(0, |r| r.began));
+        let errors = errors_since(&library_history, restarts.first().map_or(0, |r| r.began));
         errors.iter().take(10).for_each(|error| report::print_line(&format!("{name}: {error}")));
         bench.store(&of, &format!("errors, {name}"), Unit::Count, Goal::none(), vec![errors.len() as f64])?;
-        let notices = mine.lines().filter(|(_, l)| matches!(l.op, Op::Notice { .. })).count();
+        let notices = library_history.lines().filter(|(_, l)| matches!(l.op, Op::Notice { .. })).count();
         bench.store(&of, &format!("notices, {name}"), Unit::Count, None, vec![notices as f64])?;
     }
     for p in 0..target.partitions {

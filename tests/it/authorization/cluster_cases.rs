@@ -1,4 +1,6 @@
 //! The matrix cases for the administration of the cluster and of its security.
+//!
+//! `matrix.rs` sends each case with and without the ACLs that it needs.
 
 use super::broker::{acl, acls_of};
 use super::matrix::Cases;

@@ -1,4 +1,6 @@
 //! The matrix cases for groups and their offsets.
+//!
+//! `matrix.rs` sends each case with and without the ACLs that it needs.
 
 use super::broker::Client;
 use super::matrix::Cases;

@@ -1,4 +1,6 @@
 //! The matrix cases for records, topics and configs.
+//!
+//! `matrix.rs` sends each case with and without the ACLs that it needs.
 
 use super::matrix::Cases;
 use super::requests::{self, BROKER_CONFIGS, GROUP_CONFIGS, TOPIC_CONFIGS, partition_zero};

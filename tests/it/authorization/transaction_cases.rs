@@ -1,4 +1,6 @@
 //! The matrix cases for transactions. They use a wrong producer id, so they change nothing.
+//!
+//! `matrix.rs` sends each case with and without the ACLs that it needs.
 
 use super::broker::Client;
 use super::matrix::Cases;

@@ -1,4 +1,7 @@
 //! A promotion switches all of its topics or none, and leaves a fence only if it succeeds.
+//!
+//! A promotion makes a mirror's copies writable (the switch), after it has stopped writes to those
+//! topics on the source (the fence).
 
 use super::proxy::{filtered_pair, read_frame};
 use super::*;

@@ -1,4 +1,4 @@
-//! A source that fails or changes: the cause is reported, and the copy keeps its data.
+//! A mirror's source fails or changes: the cause is reported, and the copy keeps its data.
 
 use super::proxy::proxied_pair;
 use super::*;

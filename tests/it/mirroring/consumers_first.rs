@@ -1,4 +1,4 @@
-//! Consumers move to the copy before their topics are promoted.
+//! Consumers move to a mirror's copy before their topics are promoted (made writable there).
 
 use super::*;
 use crate::raw_clients::share::{ACCEPT, ShareConsumer, configure_group};

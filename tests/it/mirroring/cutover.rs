@@ -1,4 +1,5 @@
-//! Promotion: no record is lost, and groups resume where they stopped.
+//! Tests `rookery mirror promote`, which moves writes from a mirror's source to its copy: no record
+//! is lost, and groups resume where they stopped.
 
 use super::*;
 use crate::harness::{BINARY, WAIT_TIMEOUT, expected};

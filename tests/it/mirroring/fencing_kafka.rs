@@ -1,4 +1,7 @@
 //! A promotion strands no producer on a source without `read.only`.
+//!
+//! A promotion moves writes to a mirror's copy. It first fences the source, which stops writes
+//! there. Kafka lacks the topic config `read.only`, with which Rookery does that.
 
 use super::proxy::kafka_like_pair;
 use super::*;

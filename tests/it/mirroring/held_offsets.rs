@@ -1,4 +1,5 @@
-//! Group offsets may be old, but are never absent, and never ahead of the copied output.
+//! Tests the group offsets that a mirror copies. They may be old, but are never absent, and never
+//! ahead of the copied output: the records that the group's application wrote for that input.
 
 use super::proxy::{proxied_pair, unlisting_pair};
 use super::*;

@@ -1,4 +1,9 @@
 //! Mirrors between two clusters of real nodes. Each node may contact only the other cluster.
+//!
+//! A mirror copies topics and group offsets from a source cluster to a target. A topic switches,
+//! and becomes writable on the target, by a promotion, which first stops writes on the source (the
+//! fence) and waits for the copy, or by a failover, which does not need the source. A reversal
+//! sends topics back. The tests call their mirror `old`.
 
 mod all_or_nothing;
 mod attach;

@@ -1,4 +1,5 @@
-//! Running clients follow the bootstrap name, and bring their state from the source.
+//! Tests running clients whose bootstrap name moves from a mirror's source to its target. They
+//! arrive with the source's leader epochs, producer ids and group memberships.
 
 use super::*;
 use crate::harness::metadata;
@@ -41,11 +42,11 @@ fn a_consumer_keeps_its_position_unless_it_has_read_records_that_were_never_copi
     source.kill(0);
     start(&mut source, &target);
     source.produce("orders", 3..6);
-    let theirs = leader_epoch(&source);
-    assert!(theirs > 0);
+    let source_epoch = leader_epoch(&source);
+    assert!(source_epoch > 0);
     mirror(&source, &target);
-    assert!(leader_epoch(&target) > theirs, "librdkafka would ignore this cluster's metadata");
-    for (offset, epoch) in [(2, 0), (6, theirs), (6, 300)] {
+    assert!(leader_epoch(&target) > source_epoch, "librdkafka would ignore this cluster's metadata");
+    for (offset, epoch) in [(2, 0), (6, source_epoch), (6, 300)] {
         assert_eq!(validated_position(&target, offset, epoch), offset);
     }
 
@@ -55,8 +56,8 @@ fn a_consumer_keeps_its_position_unless_it_has_read_records_that_were_never_copi
     run(&target, "mirror delete old");
     target.kill(0);
     start(&mut target, &source);
-    assert_eq!(validated_position(&target, 5, theirs), 5);
-    assert_eq!(validated_position(&target, 8, theirs), 6, "it would skip the new records at offsets 6 and 7");
+    assert_eq!(validated_position(&target, 5, source_epoch), 5);
+    assert_eq!(validated_position(&target, 8, source_epoch), 6, "it would skip the new records at offsets 6 and 7");
 }
 
 #[test]
@@ -67,9 +68,9 @@ fn consumers_can_follow_the_name_back_to_a_rookery_source() {
     new.produce("orders", 3..6);
     run(&new, &format!("mirror reverse old --to-http {} --yes", old.url(0, "")));
     await_end(&old, "orders", 6);
-    let theirs = leader_epoch(&new);
-    assert!(leader_epoch(&old) > theirs);
-    assert_eq!(validated_position(&old, 5, theirs), 5);
+    let source_epoch = leader_epoch(&new);
+    assert!(leader_epoch(&old) > source_epoch);
+    assert_eq!(validated_position(&old, 5, source_epoch), 5);
 }
 
 /// A batch of an idempotent producer with one of Kafka's ids.

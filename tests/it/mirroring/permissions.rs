@@ -1,4 +1,5 @@
-//! Copied ACLs fail closed. The commands and the mirror act as the anonymous user.
+//! Tests how a mirror copies ACLs. It fails closed: while it cannot copy a topic's ACLs, it holds
+//! the topic back or serves no newer records. Commands and the mirror act as the anonymous user.
 
 use super::*;
 use crate::harness::{agent, expected};

@@ -1,4 +1,6 @@
-//! Access that is revoked after a switch stays revoked, wherever the clients move next.
+//! Tests that access which is revoked on a mirror's target, after a promotion or failover, stays
+//! revoked: after `mirror attach`, which follows the source again, and after `mirror reverse`,
+//! which sends the topics back. `old` is the first source, and `new` its target.
 
 use super::permissions::{ENFORCING, has_acl, mirror_with_acls, pair_with};
 use super::secured::login_setting;

@@ -1,4 +1,5 @@
-//! SCRAM users reach a standby through `--users`, or from a dump of Kafka's metadata.
+//! SCRAM users reach a mirror's target (the standby) through `mirror create --users`, or from a
+//! dump of Kafka's metadata.
 
 use super::revocations::{mutual_pair, reverse};
 use super::secured::{PASSWORD, start_with_login};
@@ -46,6 +47,7 @@ fn secured_pair(target_settings: &[&str]) -> [Cluster; 2] {
 }
 
 /// Requests the first page of users, as a mirror does.
+/// Returns the status and the body.
 fn export(stream: &mut (impl Read + Write)) -> (u16, String) {
     let request = TunnelRequest { target: rookery_mirror::user_export::TARGET.to_owned(), body: "{}".into() };
     stream.write_all(&request.encode(7).into_bytes()).unwrap();

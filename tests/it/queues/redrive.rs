@@ -1,4 +1,5 @@
-//! Redrive: its cursor, shared dead-letter topics, and source records that are gone.
+//! Tests redrive, which delivers a queue's dead-lettered records again: its cursor, shared
+//! dead-letter topics, and source records that are gone.
 
 use super::{Queues, values};
 use crate::harness::{Cluster, Role, call};

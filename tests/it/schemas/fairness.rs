@@ -1,4 +1,4 @@
-//! One principal's expensive requests do not make another wait for all of them.
+//! One principal's expensive schema registry requests do not make another wait for all of them.
 
 use super::{Client, avro, register, secured_node};
 use crate::harness::{Cluster, Role};

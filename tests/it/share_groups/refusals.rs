@@ -1,4 +1,4 @@
-//! Bad requests get Kafka's error codes, and no record is lost.
+//! Bad share group requests get Kafka's error codes, and no record is lost.
 
 use super::*;
 use crate::harness::call_on;

@@ -1,4 +1,4 @@
-//! Each provider's client, against a TLS server on loopback that lists an empty bucket.
+//! Each object store's client, against a TLS server on loopback that lists an empty bucket.
 
 use super::*;
 use crate::harness::BINARY;

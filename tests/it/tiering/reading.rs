@@ -1,4 +1,4 @@
-//! Every kind of reader, on records that are only in the bucket.
+//! Tiered storage: every kind of reader, on records that are only in the bucket.
 
 use super::*;
 use crate::group_lag::{self, HOUR_MS, NONE, RECENT, await_lag};

@@ -1,4 +1,4 @@
-//! New replicas, retention, damaged objects and the ownership of a prefix.
+//! Tiered storage: new replicas, retention, damaged objects and the ownership of a prefix.
 
 use super::*;
 use crate::harness::{call, rookery};

@@ -1,4 +1,6 @@
 //! The gossip of every node, on virtual time. A datagram takes one millisecond.
+//!
+//! An accusation is a gossip event that reports a node as suspected or down.
 
 use super::{CONTROLLER, fails, incarnation};
 use rookery_gossip::{GossipEvent, GossipIdentity, GossipProfile, Swim, SwimConfig};

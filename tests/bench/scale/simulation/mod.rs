@@ -60,6 +60,7 @@ pub struct Results {
     pub peak_bytes: u64,
 }
 
+/// Whether the broker is in the rack that loses power.
 fn fails(broker: NodeId) -> bool {
     broker.0 % RACKS == 0
 }
@@ -135,6 +136,7 @@ fn plan(balancer: &mut BenchmarkBalancer, image: &Arc<MetadataImage>) -> Benchma
     })
 }
 
+/// A field of `/proc/self/status`, in bytes.
 fn memory(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("the process has a status");
     let kib = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse::<u64>().ok());

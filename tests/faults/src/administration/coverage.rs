@@ -52,9 +52,9 @@ mod tests {
     fn a_run_is_invalid_unless_an_operation_took_effect_during_the_faults() {
         let lacks_recreation = |before: Phase| {
             let effect = Op::Administration(Event::Effect { operation: Operation::Recreate });
-            let mut story = HistoryBuilder::default().by("faults", Op::Phase { name: before }).by("operator", effect);
-            story.history.header.workloads = vec![Workload::Administration];
-            let Verdict::Invalid(why) = judge(&Facts::of(&story.history), &[]) else { panic!("it is incomplete") };
+            let mut builder = HistoryBuilder::default().by("faults", Op::Phase { name: before }).by("operator", effect);
+            builder.history.header.workloads = vec![Workload::Administration];
+            let Verdict::Invalid(why) = judge(&Facts::of(&builder.history), &[]) else { panic!("it is incomplete") };
             why.contains(&"no recreated topics".to_owned())
         };
         assert!(!lacks_recreation(Phase::Faults));

@@ -16,16 +16,16 @@ use rookery_protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest, Offse
 const GROUPS: usize = 3;
 const NO_OFFSET: Offset = -1;
 
-// Request versions.
-const OFFSET_COMMIT: i16 = 8;
-const DELETE_GROUPS: i16 = 2;
-const OFFSET_DELETE: i16 = 0;
+const OFFSET_COMMIT_VERSION: i16 = 8;
+const DELETE_GROUPS_VERSION: i16 = 2;
+const OFFSET_DELETE_VERSION: i16 = 0;
 
 #[derive(Debug, Clone, Copy)]
 enum Action {
     Reset,
     Delete,
     DeleteOffset,
+    /// Tries to delete a group that has members.
     DeleteLive,
 }
 
@@ -38,6 +38,7 @@ pub(super) struct Operator {
     /// The coordinator that received each group's last change.
     changed_at: [Option<i32>; GROUPS],
     replaced: usize,
+    /// The groups of the long-lived consumers.
     live: Vec<String>,
     /// Each reset commits a unique offset.
     next_offset: Offset,
@@ -65,6 +66,7 @@ impl Operator {
             return Ok(());
         }
         let mut action = self.deck.deal(&mut self.tools.random);
+        // A deletion shows its effect only if there are offsets, so commit some first.
         if before.contains(&NO_OFFSET) && matches!(action, Action::Delete | Action::DeleteOffset) {
             self.deck.retry(action, &mut self.tools.random);
             action = Action::Reset;
@@ -138,14 +140,14 @@ impl Operator {
         let partitions = (0..PARTITIONS).map(partition).collect();
         let topics = vec![OffsetCommitRequestTopic { name: PURGED.into(), partitions, ..Default::default() }];
         let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
-        let response = self.tools.session.request(coordinator, &request, OFFSET_COMMIT)?;
+        let response = self.tools.session.request(coordinator, &request, OFFSET_COMMIT_VERSION)?;
         succeeded(response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code))
     }
 
     /// Returns the error code.
     fn delete(&mut self, coordinator: i32, group: &str) -> Result<i16> {
         let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
-        let response = self.tools.session.request(coordinator, &request, DELETE_GROUPS)?;
+        let response = self.tools.session.request(coordinator, &request, DELETE_GROUPS_VERSION)?;
         Ok(response.results.first().context("the response names no group")?.error_code)
     }
 
@@ -153,7 +155,7 @@ impl Operator {
         let partitions = vec![OffsetDeleteRequestPartition { partition_index: p }];
         let topics = vec![OffsetDeleteRequestTopic { name: PURGED.into(), partitions }];
         let request = OffsetDeleteRequest { group_id: group.into(), topics };
-        let response = self.tools.session.request(coordinator, &request, OFFSET_DELETE)?;
+        let response = self.tools.session.request(coordinator, &request, OFFSET_DELETE_VERSION)?;
         let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         succeeded(codes.chain([response.error_code]))
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 pub struct Ledger<'a> {
     /// The events of one process are in the order in which it recorded them.
     pub events: Vec<(Time, &'a Event)>,
+    /// By their first value.
     pub batches: BTreeMap<Value, (Time, &'a Batch)>,
     /// The DeleteRecords requests, each with the time at which it ended.
     pub deletions: Vec<(Time, &'a Deletion)>,

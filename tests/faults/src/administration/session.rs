@@ -33,14 +33,14 @@ const TOPIC_RESOURCE: i8 = 2;
 /// A batch of a few such records is stored in the index, and a larger one in the journal.
 const VALUE_BYTES: usize = 100;
 
-// Request versions. Produce and DeleteTopics name the topic by its id.
-const PRODUCE: i16 = 13;
-const DELETE_TOPICS: i16 = 6;
-const CREATE_PARTITIONS: i16 = 3;
-const REASSIGNMENTS: i16 = 0;
-const ELECT_LEADERS: i16 = 2;
-const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
-const DESCRIBE_CONFIGS: i16 = 4;
+// In these versions, Produce and DeleteTopics name the topic by its id.
+const PRODUCE_VERSION: i16 = 13;
+const DELETE_TOPICS_VERSION: i16 = 6;
+const CREATE_PARTITIONS_VERSION: i16 = 3;
+const REASSIGNMENTS_VERSION: i16 = 0;
+const ELECT_LEADERS_VERSION: i16 = 2;
+const INCREMENTAL_ALTER_CONFIGS_VERSION: i16 = 1;
+const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 
 /// One connection to each node.
 pub struct Session {
@@ -124,7 +124,7 @@ impl Session {
         let topic = TopicProduceData { topic_id: partition.id, partition_data: vec![data], ..Default::default() };
         let request =
             ProduceRequest { acks: -1, timeout_ms: TIMEOUT_MS, topic_data: vec![topic], ..Default::default() };
-        let response = self.request(leader, &request, PRODUCE)?;
+        let response = self.request(leader, &request, PRODUCE_VERSION)?;
         let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
         let result = result.context("the response names no partition")?;
         succeeded([result.error_code]).map(|()| result.base_offset)
@@ -161,7 +161,7 @@ impl Session {
     pub(super) fn delete_topic(&mut self, topic_id: Uuid) -> Result<()> {
         let topics = vec![DeleteTopicState { name: None, topic_id }];
         let request = DeleteTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
-        let response = self.request_any(&request, DELETE_TOPICS)?;
+        let response = self.request_any(&request, DELETE_TOPICS_VERSION)?;
         succeeded(response.responses.iter().map(|r| r.error_code).filter(|c| *c != ErrorCode::UnknownTopicId.code()))
     }
 
@@ -173,7 +173,7 @@ impl Session {
         let topics =
             vec![CreatePartitionsTopic { name: topic.name.clone().unwrap_or_default(), count: count + 1, assignments }];
         let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-        succeeded(self.request_any(&request, CREATE_PARTITIONS)?.results.iter().map(|result| result.error_code))
+        succeeded(self.request_any(&request, CREATE_PARTITIONS_VERSION)?.results.iter().map(|result| result.error_code))
     }
 
     /// Starts to move a partition.
@@ -181,14 +181,14 @@ impl Session {
         let partitions = vec![ReassignablePartition { partition_index: p, replicas: Some(replicas.to_vec()) }];
         let topics = vec![ReassignableTopic { name: topic.into(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
-        let response = self.request_any(&request, REASSIGNMENTS)?;
+        let response = self.request_any(&request, REASSIGNMENTS_VERSION)?;
         let codes = response.responses.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         succeeded(codes.chain([response.error_code]))
     }
 
     /// Describes each reassignment that has not ended, of any topic.
     pub fn reassignments(&mut self) -> Result<Vec<String>> {
-        let response = self.request_any(&ListPartitionReassignmentsRequest::default(), REASSIGNMENTS)?;
+        let response = self.request_any(&ListPartitionReassignmentsRequest::default(), REASSIGNMENTS_VERSION)?;
         succeeded([response.error_code])?;
         let moving = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (&topic.name, p)));
         Ok(moving
@@ -200,7 +200,7 @@ impl Session {
     pub(super) fn elect(&mut self, topic: &str, p: i32) -> Result<()> {
         let topic_partitions = Some(vec![TopicPartitions { topic: topic.into(), partitions: vec![p] }]);
         let request = ElectLeadersRequest { election_type: 0, topic_partitions, timeout_ms: TIMEOUT_MS };
-        let response = self.request_any(&request, ELECT_LEADERS)?;
+        let response = self.request_any(&request, ELECT_LEADERS_VERSION)?;
         let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
         succeeded(results.map(|result| result.error_code).chain([response.error_code]))
     }
@@ -209,7 +209,7 @@ impl Session {
         let configs = vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
         let resource = AlterConfigsResource { resource_type: TOPIC_RESOURCE, resource_name: topic.into(), configs };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        succeeded(self.request_any(&request, INCREMENTAL_ALTER_CONFIGS)?.responses.iter().map(|r| r.error_code))
+        succeeded(self.request_any(&request, INCREMENTAL_ALTER_CONFIGS_VERSION)?.responses.iter().map(|r| r.error_code))
     }
 
     pub(super) fn config(&mut self, topic: &str, name: &str) -> Result<String> {
@@ -219,7 +219,7 @@ impl Session {
             configuration_keys: Some(vec![name.into()]),
         }];
         let response =
-            self.request_any(&DescribeConfigsRequest { resources, ..Default::default() }, DESCRIBE_CONFIGS)?;
+            self.request_any(&DescribeConfigsRequest { resources, ..Default::default() }, DESCRIBE_CONFIGS_VERSION)?;
         let value = response.results.first().and_then(|result| result.configs.first()?.value.as_ref());
         Ok(value.with_context(|| format!("the response lacks {name}"))?.to_string())
     }

@@ -140,7 +140,7 @@ impl Operator {
         Ok(topic)
     }
 
-    /// Replaces the topic's [notice](super::notices).
+    /// Writes the partition count to the topic's [notice](super::notices), a file for the clients.
     fn publish(&self, topic: &MetadataResponseTopic) -> Result<()> {
         let draft = self.notice.with_extension("new");
         std::fs::write(&draft, topic.partitions.len().to_string())?;
@@ -190,7 +190,7 @@ impl Operator {
         let (log, batches) = self.tools.session.read(described.leader_id, partition, false)?;
         let offsets = log.offsets.clone();
         self.tools.record(Event::Log(log))?;
-        Ok((offsets, batches.iter().map(|batch| batch.0).collect()))
+        Ok((offsets, batches.iter().map(|(base_offset, ..)| *base_offset).collect()))
     }
 
     /// Reads the partition first, so that the checkers see every record before it is deleted.
@@ -214,6 +214,7 @@ impl Operator {
             return Ok(());
         }
         self.tools.took_effect(Operation::DeleteRecords)?;
+        // Unless `o` is at a batch boundary, the log now starts inside a batch.
         if o == offsets.end || bases.contains(&o) {
             self.current.split.remove(&p);
             return Ok(());

@@ -1,5 +1,7 @@
 //! The mirror workload: the cluster mirrors a second one, of the node [`SOURCE`], and promotes one
-//! [`Set`] of topics after the other. The set [`STANDBY`] is never promoted.
+//! [`Set`] of topics after the other. The set [`STANDBY`] is never promoted. A promotion
+//! sets a fence, which makes the source refuse writes to the topics, and then makes their copies
+//! writable.
 //!
 //! Threads of the harness run the [`operator`] and the [`workers`], which write to both clusters at
 //! all times and read the copied group offsets. All record [`Event`]s, which [`Ledger`] indexes for

@@ -1,4 +1,5 @@
 //! Commits the group's offsets on the source, and takes one set after the other through its stages.
+//! A set is two topics that are promoted together; the [workload](super) explains promotions.
 //!
 //! | stage | ends when | next |
 //! |---|---|---|
@@ -31,7 +32,7 @@ use std::time::Duration;
 
 const NAME: &str = "faults";
 const TIMEOUT: Duration = Duration::from_secs(3);
-const OFFSET_COMMIT: i16 = 8;
+const OFFSET_COMMIT_VERSION: i16 = 8;
 
 /// What the operator shares with the other threads.
 #[derive(Default)]
@@ -118,6 +119,7 @@ pub(super) struct Operator {
     set: Set,
     stage: Stage,
     steps: usize,
+    /// A promotion of this set was cancelled, so the next one is to complete.
     has_cancelled: bool,
     /// A `promote` of this set has failed, so it may begin at any time.
     may_promote_late: bool,
@@ -267,7 +269,7 @@ fn commit_offset(partition: Partition, committed_offset: Offset) -> Result<()> {
     reader::any(&[SOURCE], |wire, deadline| {
         // The first such request creates `__consumer_offsets`.
         reader::find_coordinator(wire, GROUP, deadline)?;
-        let response = wire.request(&request, OFFSET_COMMIT, deadline)?;
+        let response = wire.request(&request, OFFSET_COMMIT_VERSION, deadline)?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
         let code = result.context("the response names no partition")?.error_code;
         ensure!(code == 0, "{}", explain(code));

@@ -1,4 +1,7 @@
 //! An idempotent or transactional producer for one of the clusters.
+//!
+//! A fence is the source's refusal of writes to topics that are being promoted. The standby is the
+//! set of topics that is never promoted.
 
 use super::{Event, Outcome, Partition, STANDBY, Set, Side, Write};
 use crate::history::{Clock, Journal, Offset, Op, Value, WRITER_STEP};
@@ -19,7 +22,7 @@ const TRANSACTION_BATCHES: usize = 5;
 const BATCH_PAUSE: Duration = Duration::from_millis(200);
 /// A transaction that meets a fence stays open this long. The promotion has to wait for it, which
 /// gives faults and cancellations the time to hit a fenced source.
-const FENCED_HOLD: Duration = Duration::from_secs(2);
+const FENCED_OPEN_TIME: Duration = Duration::from_secs(2);
 
 /// A producer. Its methods fail only if the history cannot be written.
 pub struct Producer {
@@ -104,7 +107,7 @@ impl Producer {
             match self.write(Partition::nth(if n == 2 { STANDBY } else { set }, first + n))? {
                 Outcome::Written(_) => has_records = true,
                 Outcome::Refused => {
-                    std::thread::sleep(if has_records { FENCED_HOLD } else { BATCH_PAUSE });
+                    std::thread::sleep(if has_records { FENCED_OPEN_TIME } else { BATCH_PAUSE });
                     break;
                 }
                 Outcome::Unknown => {

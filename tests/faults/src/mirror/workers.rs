@@ -49,6 +49,7 @@ fn client(control: &Arc<Control>, mut step: impl FnMut(Partition) -> Result<()> 
     })
 }
 
+/// Favours the set that is promoted next and the one before it.
 fn draw_set(current: Set) -> Set {
     match rand::random_range(0..6) {
         0 => STANDBY,

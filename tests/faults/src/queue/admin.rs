@@ -18,8 +18,8 @@ use rookery_protocol::messages::incremental_alter_configs::{AlterConfigsResource
 use rookery_protocol::messages::{DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest};
 use std::collections::HashSet;
 
-const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
-const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 1;
+const INCREMENTAL_ALTER_CONFIGS_VERSION: i16 = 1;
+const DESCRIBE_SHARE_GROUP_OFFSETS_VERSION: i16 = 1;
 const GROUP_RESOURCE: i8 = 32;
 
 /// Each node leads a partition of the queue. Its dead letters go to that node in one group, and to
@@ -67,7 +67,7 @@ fn configure_group(nodes: &[i32], group: &str) -> Result<()> {
     let resources = vec![AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name: group.into(), configs }];
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
     reader::any(nodes, |wire, deadline| {
-        let response = wire.request(&request, INCREMENTAL_ALTER_CONFIGS, deadline)?;
+        let response = wire.request(&request, INCREMENTAL_ALTER_CONFIGS_VERSION, deadline)?;
         let result = response.responses.first().context("the response names no group")?;
         ensure!(result.error_code == 0, "configuring {group}: {:?}", result.error_message);
         Ok(())
@@ -81,8 +81,9 @@ pub fn unfinished(nodes: &[i32], group: &str) -> Result<Vec<String>> {
     let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: Some(vec![topic]) }];
     let request = DescribeShareGroupOffsetsRequest { groups };
     let coordinator = reader::coordinator(nodes, group)?;
-    let response =
-        reader::any(&[coordinator], |wire, deadline| wire.request(&request, DESCRIBE_SHARE_GROUP_OFFSETS, deadline))?;
+    let response = reader::any(&[coordinator], |wire, deadline| {
+        wire.request(&request, DESCRIBE_SHARE_GROUP_OFFSETS_VERSION, deadline)
+    })?;
     let described = response.groups.first().context("the response names no group")?;
     let topic = described.topics.first().with_context(|| explain(described.error_code))?;
     let behind = topic.partitions.iter().filter(|p| p.error_code != 0 || p.lag != 0);

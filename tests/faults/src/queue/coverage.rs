@@ -57,6 +57,7 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
     count("delayed by a header", ORDERED, &|tracked| {
         tracked.deliveries.iter().any(|d| queue.sent.get(&d.v).is_some_and(|sent| sent.has_delay_header))
     });
+    // Pairs in which the later record was due while the earlier one was still unfinished.
     let contended = queue.key_pairs(ORDERED).into_iter().filter(|(earlier, later)| {
         let sent = later.deliveries.first().and_then(|delivery| queue.sent.get(&delivery.v));
         sent.is_some_and(|sent| earlier.locks().any(|lock| lock.start > sent.due))

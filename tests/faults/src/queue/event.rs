@@ -1,4 +1,6 @@
 //! The history lines of the queue workload.
+//!
+//! A redrive makes a group deliver the records of its dead letters again.
 
 use crate::history::{Offset, Time, Value};
 use serde::{Deserialize, Serialize};
@@ -36,6 +38,7 @@ pub struct Delivery {
     pub o: Offset,
     /// The value.
     pub v: Value,
+    /// The delivery count.
     pub count: i16,
     /// A time before the request was sent. Libraries prefetch, so they give the consumer's start.
     pub since: Time,

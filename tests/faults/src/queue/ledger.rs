@@ -1,4 +1,7 @@
 //! The events of the queue workload, indexed for the checkers.
+//!
+//! A receipt is the token with which an HTTP consumer acknowledges one delivery. A member is a
+//! Kafka share consumer, which has none. A redrive delivers dead-lettered records again.
 
 use super::COMMITTED;
 use super::{Acknowledgement, Action, DELIVERY_LIMIT, Delivery, Event, LOCK_MS, MILLISECOND, Redrive, Stored};

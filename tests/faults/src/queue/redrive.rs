@@ -1,4 +1,4 @@
-//! Redrives the dead letters of [`COMMITTED`] over HTTP.
+//! Redrives the dead letters of [`COMMITTED`] over HTTP: the group delivers their records again.
 
 use super::http::GroupApi;
 use super::{COMMITTED, Event, PARTITIONS, Redrive, dead_letter_topic};

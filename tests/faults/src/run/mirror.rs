@@ -1,4 +1,7 @@
 //! The steps of a run for the [mirror workload](crate::mirror).
+//!
+//! The standby is the set of topics that is never promoted. A fence is the source's refusal of
+//! writes to a promoted topic.
 
 use super::{Run, RunArguments, WAIT_TIMEOUT};
 use crate::cluster::Cluster;

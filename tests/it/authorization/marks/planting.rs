@@ -1,4 +1,7 @@
 //! Starts a node and the source of its mirror, and plants the marks.
+//!
+//! A mark is a recognizable value in a resource. Finding it in a response shows that the user could
+//! see that resource.
 
 use super::super::broker::Broker;
 use super::super::{matrix, requests};

@@ -1,5 +1,8 @@
 //! What the fixture in `tiered` holds from `metadata.version` 8 on: declared resources with the
 //! marks of their owners, topic rules, and the groups of users, tokens and dead letters.
+//!
+//! An owner is the name under which `rookery apply` declares resources. A mark records in the
+//! metadata that an owner declared a resource, which lets `--prune` remove it.
 
 use crate::authentication::{PASSWORD, authenticate, handshake, scram};
 use crate::harness::{Cluster, call_on, free_ports};

@@ -1,4 +1,6 @@
 //! What fixtures hold from `metadata.version` 6 on: the leader epochs of deleted topics.
+//!
+//! A fixture is a stored data directory, written by an earlier build, that this one must open.
 
 use crate::harness::{Cluster, metadata};
 use crate::released::command;
@@ -20,6 +22,7 @@ pub fn write(cluster: &Cluster, run: i64) {
     command(cluster, &format!("topic delete deleted-{run} --yes --bootstrap"));
 }
 
+/// A recreated topic starts above the last leader epoch of the deleted one.
 pub fn check(cluster: &Cluster, run: i64) {
     assert_eq!(create(cluster, run), 1);
 }

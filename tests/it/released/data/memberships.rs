@@ -1,5 +1,5 @@
-//! A data directory with stored groups (`metadata.version` 8). One user's are in the metadata
-//! snapshot, and the other's in the log after it.
+//! A data directory with users' memberships in ACL groups (`metadata.version` 8). One user's are in
+//! the metadata snapshot, and the other's in the log after it.
 
 use super::contents::{SETTINGS, TOPIC};
 use super::{extract, generator};

@@ -47,6 +47,7 @@ fn generate() {
 }
 
 /// Writes the second record with the producer id and sequence of the first, which was copied.
+/// The target must not drop it as a retry.
 fn produce_colliding(cluster: &Cluster, topic: &str) {
     let records = fetch(cluster, topic, 0, 0).records.unwrap().into_bytes();
     let copied = RecordBatches::new(records).next().unwrap().unwrap();
