@@ -1,4 +1,5 @@
-//! One key across topics: its records, the groups that have passed them, copies and tombstones.
+//! Tests `rookery topic search --key` across topics: a key's records, the groups that have passed
+//! (consumed) them, copies and tombstones.
 
 use crate::harness::Cluster;
 use crate::http_security::{Client, secured_node};

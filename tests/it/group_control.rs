@@ -57,12 +57,13 @@ fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
 
 /// Runs a command that must succeed and report the only member with this progress.
 #[track_caller]
-fn follows(cluster: &Cluster, line: &str, progress: &str) -> Value {
+fn run_expecting_progress(cluster: &Cluster, line: &str, progress: &str) -> Value {
     let (code, result, messages) = run(cluster, line);
     assert_eq!((code, &result["members"][0]["progress"]), (0, &json!(progress)), "{line}: {result} {messages}");
     result
 }
 
+/// The committed offset of the group `g` in its first partition.
 fn offset(cluster: &Cluster) -> Value {
     cluster.until("the group is described", || cluster.get(0, "/admin/v1/groups/g"))["partitions"][0]["offset"].clone()
 }
@@ -81,11 +82,11 @@ fn a_running_group_is_rewound_and_its_pause_survives_a_failover() {
     cluster.produce("t", 0..3);
     let member = Member::start(&cluster);
     member.has_read(&cluster, &[0, 1, 2]);
-    let reset = follows(&cluster, "group reset g t --to 1", "moved");
+    let reset = run_expecting_progress(&cluster, "group reset g t --to 1", "moved");
     assert_eq!(reset["partitions"], json!([{ "partition": 0, "offset": 1, "old_offset": 3 }]));
     member.has_read(&cluster, &[0, 1, 2, 1, 2]);
 
-    assert_eq!(follows(&cluster, "group pause g", "released")["paused"], true);
+    assert_eq!(run_expecting_progress(&cluster, "group pause g", "released")["paused"], true);
     cluster.produce("t", 3..6);
     let coordinator = cluster.get(0, "/admin/v1/groups/g").unwrap()["coordinator"].as_u64().unwrap() as usize - 1;
     cluster.kill(coordinator);
@@ -102,9 +103,9 @@ fn a_running_group_is_rewound_and_its_pause_survives_a_failover() {
     }
 
     assert_eq!(run(&cluster, "group skip g t:0").0, 1, "a skip needs --yes");
-    let skip = follows(&cluster, "group skip g t:0 --yes", "released");
+    let skip = run_expecting_progress(&cluster, "group skip g t:0 --yes", "released");
     assert_eq!([&skip["old_offset"], &skip["offset"], &skip["paused"]], [&json!(3), &json!(4), &json!(true)]);
-    follows(&cluster, "group resume g", "moved");
+    run_expecting_progress(&cluster, "group resume g", "moved");
     member.has_read(&cluster, &[0, 1, 2, 1, 2, 4, 5]);
 }
 

@@ -38,6 +38,7 @@ fn await_gauge(cluster: &Cluster, name: &str, is_expected: impl Fn(f64) -> bool)
     cluster.until(&series, || metric(cluster, &series).filter(|value| is_expected(*value)));
 }
 
+/// Joins `g` as a new member, and returns the request with which that member leaves.
 fn join_classic(cluster: &Cluster) -> LeaveGroupRequest {
     let join = JoinGroupRequest {
         group_id: "g".into(),
@@ -100,6 +101,7 @@ fn a_crash_loop_of_the_consumer_protocol_is_named_even_before_its_first_commit()
         send(&cluster, 1, &request, |r| r.error_code);
     };
     for member in 0..4 {
+        // The member epoch 0 joins, and -1 leaves.
         heartbeat(member, 0);
         heartbeat(member, -1);
     }
@@ -158,6 +160,7 @@ fn a_consumer_that_resets_at_once_has_lost_records_and_one_that_read_them_has_no
     let partitions = vec![FetchPartition { fetch_offset: 5, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "t".into(), partitions, ..Default::default() }];
     let refused = call(cluster.nodes[0].kafka, 11, &FetchRequest { topics, ..Default::default() });
+    // OFFSET_OUT_OF_RANGE
     assert_eq!(refused.responses[0].partitions[0].error_code, 1);
     commit(10);
     await_text(&cluster, "why group g", "records lost: 4 offsets deleted unread in t-0");

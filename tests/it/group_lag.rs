@@ -13,10 +13,12 @@ use std::ops::Range;
 use std::process::Command;
 
 pub const HOUR_MS: i64 = 3_600_000;
+/// No lag, as a range of seconds.
 pub const NONE: Range<f64> = 0.0..0.001;
 /// The age of a record that the test has written.
 pub const RECENT: Range<f64> = 0.001..1800.0;
 
+/// A lag of `count` hours, plus the time that the test may have taken.
 pub fn hours(count: u8) -> Range<f64> {
     f64::from(count) * 3600.0..f64::from(count) * 3600.0 + RECENT.end
 }

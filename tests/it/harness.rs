@@ -457,6 +457,7 @@ impl Cluster {
         run_as(self.admin_config().as_deref(), &self.binary, &[&["quorum"], args, &["--http", &http]].concat(), "")
     }
 
+    /// Produces the value `record-NNNNNN` for each number.
     pub fn produce(&self, topic: &str, records: std::ops::Range<usize>) {
         let lines = records.fold(String::new(), |mut lines, n| {
             writeln!(lines, "record-{n:06}").unwrap();
@@ -716,6 +717,7 @@ fn tail(path: &Path) -> String {
     lines[lines.len().saturating_sub(20)..].join("\n")
 }
 
+/// The values that `Cluster::produce` writes for `0..count`.
 pub fn expected(count: usize) -> Vec<String> {
     (0..count).map(|n| format!("record-{n:06}")).collect()
 }

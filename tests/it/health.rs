@@ -127,7 +127,7 @@ fn every_node_reports_the_expiring_certificate_of_one_node() {
     cluster.launch(2);
     (0..3).for_each(|node| cluster.wait_ready(node));
     let config = cluster.security_file("client.properties");
-    let on = |node: usize, args: &[&str]| {
+    let run_on = |node: usize, args: &[&str]| {
         let output = rookery(
             &[args, &["--http", &cluster.url(node, ""), "--command-config", config.to_str().unwrap()]].concat(),
             "",
@@ -143,16 +143,16 @@ fn every_node_reports_the_expiring_certificate_of_one_node() {
             json!([finding["node_id"], finding["code"], finding["severity"], finding["subject"]]),
             json!([2, "certificate_expires", "at_risk", "listener SASL_SSL"])
         );
-        assert_eq!(on(node, &STRICT).0, Some(1));
+        assert_eq!(run_on(node, &STRICT).0, Some(1));
         cluster.until("`why` has the remedy", || {
-            on(node, &["why", "broker", "2"]).1.contains("replace its keystore").then_some(())
+            run_on(node, &["why", "broker", "2"]).1.contains("replace its keystore").then_some(())
         });
-        assert!(!on(node, &["why", "broker", "3"]).1.contains("certificate"));
+        assert!(!run_on(node, &["why", "broker", "3"]).1.contains("certificate"));
         let is_clear = cluster.metrics(node).contains("rookery_findings{code=\"certificate_expires\"} 0");
         assert_eq!(is_clear, node != 1);
     }
 
     cluster.security(&["certificate"], "", &["short", "--host=localhost", "--host=127.0.0.1", "--replace"]);
     cluster.signal(1, "HUP");
-    cluster.until("the finding ends", || (on(0, &STRICT).0 == Some(0)).then_some(()));
+    cluster.until("the finding ends", || (run_on(0, &STRICT).0 == Some(0)).then_some(()));
 }

@@ -1,4 +1,4 @@
-//! `/admin/v1/history` and `/admin/v1/live` on three nodes.
+//! `/admin/v1/history` (recent metrics) and `/admin/v1/live` (which nodes are up) on three nodes.
 
 use crate::harness::{Cluster, Role, agent};
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! Retention by time on real nodes: a trickle expires, and a backfill can be read first.
+//! Retention by time on real nodes: records expire although few arrive, and a backfill (records
+//! with old timestamps) is kept for the retention time after it was written.
 
 mod holds;
 

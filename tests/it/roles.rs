@@ -48,9 +48,10 @@ fn a_dedicated_controller_is_hidden_from_clients_and_restarts_lose_no_record() {
     let stream = cluster.stream("u");
     cluster.until("it writes", || (!cluster.consume("u").is_empty()).then_some(()));
     assert!(cluster.terminate(0).success(), "{}", cluster.tail(0));
-    let so_far = stream.written();
-    cluster
-        .until("records are acknowledged without a controller", || (cluster.consume("u").len() > so_far).then_some(()));
+    let written_so_far = stream.written();
+    cluster.until("records are acknowledged without a controller", || {
+        (cluster.consume("u").len() > written_so_far).then_some(())
+    });
     assert_eq!(cluster.consume("t"), expected(1000));
     cluster.launch(0);
     cluster.wait_ready(0);

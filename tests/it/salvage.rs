@@ -1,4 +1,8 @@
 //! A damaged index: a node with replicas heals by itself, and a single node with one command.
+//!
+//! A salvage rebuilds a damaged store from what is readable, and reports what is lost. The damaged
+//! one is kept as the old store. The file `log.replicated` records that other replicas have the
+//! node's data.
 
 mod bucket;
 mod campaign;

@@ -162,8 +162,8 @@ fn planted_secrets_and_records_are_not_in_the_archive() {
     let bundle = Bundle::collect(&cluster, 0);
     let mut secrets = vec![MARK.to_owned(), PROVIDED_NUMBER.to_owned(), cluster.admin_password()];
     for file in fs::read_dir(cluster.security_file("")).unwrap().map(|entry| entry.unwrap().path()) {
-        let is_key = |line: &&str| line.len() >= 32 && !line.contains([' ', '.']);
-        secrets.extend(fs::read_to_string(file).unwrap_or_default().lines().filter(is_key).map(str::to_owned));
+        let is_key_material = |line: &&str| line.len() >= 32 && !line.contains([' ', '.']);
+        secrets.extend(fs::read_to_string(file).unwrap_or_default().lines().filter(is_key_material).map(str::to_owned));
     }
     assert_eq!(Vec::from_iter(secrets.iter().flat_map(|secret| bundle.find(secret))), [""; 0]);
 

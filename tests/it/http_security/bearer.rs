@@ -13,6 +13,7 @@ pub fn key(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
 }
 
+/// A token for `admin`, signed with the key of `seed`. `provider` trusts only seed 1.
 pub fn token(seed: u8, lifetime_s: i64) -> String {
     token_with(seed, lifetime_s, json!({}))
 }

@@ -11,7 +11,7 @@ const ALICE_READS: &str = "User:alice may read it but not topic `jobs`";
 const NO_AUTHORIZER: &str = "--set=authorizer.class.name=";
 const LAXER_SETTINGS: [&str; 3] = [NO_AUTHORIZER, "--set=authorizer.mode=log", "--set=super.users=User:alice"];
 
-/// A controller and a broker, one of them with another setting.
+/// A controller (index 0) and a broker (index 1). The one at index `lax` also has `setting`.
 fn mixed_cluster(lax: usize, setting: &str) -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);
     cluster.secure();
@@ -124,6 +124,7 @@ fn record_count(admin: &Client, topic: &str) -> serde_json::Value {
     admin.get(&format!("~/topics/{topic}/partitions/0/offset"))["latest_offset"].clone()
 }
 
+/// Sends a record to the queue `jobs` and rejects it, so that it is due to be dead-lettered.
 pub fn reject(admin: &Client) {
     admin.ok("POST", "~/topics/jobs/records", record("private"));
     let receipt = admin.ok("POST", RECEIVE, json!({ "wait_ms": 20_000 }))["records"][0]["receipt"].clone();

@@ -1,4 +1,4 @@
-//! The history shows only what the caller may describe.
+//! The metrics history (`/admin/v1/history`) shows only what the caller may describe.
 
 use super::{Client, record, secured_node};
 

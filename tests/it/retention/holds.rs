@@ -1,4 +1,5 @@
-//! `rookery.retention.hold.groups`: retention waits for the named groups, within limits.
+//! `rookery.retention.hold.groups`: retention waits for the named groups, within limits. A
+//! hold keeps expired records that such a group has not read, up to a cap in bytes.
 
 use super::{FREQUENT_CHECKS, leader_and_log_start, start};
 use crate::harness::{Cluster, Role, call};
@@ -19,7 +20,7 @@ const HELD: &str = "retention_held";
 const OVERRIDDEN: &str = "retention_hold_overridden";
 
 /// The causes of the findings with this code, one per line.
-fn findings(cluster: &Cluster, code: &str) -> Option<String> {
+fn finding_causes(cluster: &Cluster, code: &str) -> Option<String> {
     let health = cluster.get(0, "/admin/v1/health")?;
     let found = health["findings"].as_array().into_iter().flatten().filter(|finding| finding["code"] == code);
     Some(Vec::from_iter(found.map(|finding| finding["cause"].as_str().unwrap())).join("\n"))
@@ -27,7 +28,7 @@ fn findings(cluster: &Cluster, code: &str) -> Option<String> {
 
 fn await_finding(cluster: &Cluster, code: &str, parts: &[&str]) {
     cluster.until(&format!("{code} with {parts:?}"), || {
-        findings(cluster, code)?.lines().any(|cause| parts.iter().all(|part| cause.contains(part))).then_some(())
+        finding_causes(cluster, code)?.lines().any(|cause| parts.iter().all(|part| cause.contains(part))).then_some(())
     });
 }
 
@@ -75,8 +76,8 @@ fn retention_waits_for_the_slowest_named_group() {
     assert_eq!(await_start(&cluster, &[0], "t", 8), 8);
     run(&cluster, "group reset fast t --to 10 --yes");
     await_start(&cluster, &[0], "t", 10);
-    cluster.until("the finding ends", || findings(&cluster, HELD).filter(String::is_empty));
-    assert_eq!(findings(&cluster, OVERRIDDEN).unwrap(), "");
+    cluster.until("the finding ends", || finding_causes(&cluster, HELD).filter(String::is_empty));
+    assert_eq!(finding_causes(&cluster, OVERRIDDEN).unwrap(), "");
 
     let pattern = attempt(&cluster, &format!("config set topic t {GROUPS}=shop.*"));
     assert_contains(&both_streams(&pattern), &["without `*`"]);
@@ -144,6 +145,7 @@ fn records_stay_without_a_coordinator_and_after_a_failover() {
     run(&cluster, "group reset g t --to 4");
     cluster.wait_in_sync(1);
     let coordinator = cluster.leader("__consumer_offsets", "0");
+    // The brokers have the indexes 1 and 2.
     let other = 3 - coordinator;
 
     cluster.terminate(coordinator);

@@ -1,4 +1,7 @@
 //! A salvage loses no record that the bucket has.
+//!
+//! A salvage rebuilds a damaged store from what is readable, and reports what is lost. The bucket
+//! is the object store of tiered storage.
 
 use super::exits::{create, erase_last};
 use super::{accept_losses, reported, warnings};

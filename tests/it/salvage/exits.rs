@@ -1,5 +1,7 @@
 //! Targeted damage on a single node: the data and the report after a salvage or a quorum recovery
 //! are correct.
+//!
+//! A salvage rebuilds a damaged store from what is readable, and reports what is lost.
 
 use super::{accept_losses, files, reported, warnings};
 use crate::harness::{Cluster, Role, call, expected};
@@ -118,7 +120,7 @@ fn a_salvage_accepts_the_loss_that_a_start_has_found_and_names_groups_queues_and
     fs::write(&schema, r#""string""#).unwrap();
     run(&cluster, &format!("schema register orders {}", schema.display()));
     assert!(cluster.terminate(0).success());
-    // Without its witness, any last commit may be lost.
+    // Without `sync.mark`, the node cannot tell whether its last commits are lost.
     fs::remove_file(cluster.data_dir(0).join("sync.mark")).unwrap();
     cluster.launch(0);
     cluster.until("the node names the command", || {

@@ -1,4 +1,5 @@
-//! Replicas fill in their local retention, and switching tiering off waits for that.
+//! Tests the backfill, in which a replica downloads from the bucket the records that its local
+//! retention covers. Switching tiering off is refused until that is done.
 
 use super::*;
 use crate::harness::call;

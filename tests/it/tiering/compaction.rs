@@ -1,4 +1,6 @@
 //! The head of a compacted, tiered topic keeps every update through uploads and failovers.
+//!
+//! The head is the newest part of a log, which compaction leaves alone.
 
 use super::*;
 use serde_json::json;

@@ -1,4 +1,7 @@
 //! Lists, deletes, the probe, the sweep and a restore within the limits of real stores.
+//!
+//! The probe tests a node's access to the bucket, and the sweep deletes objects that are no longer
+//! needed.
 
 use super::mock::{MockBucket, PAGE_KEYS, Request, Response};
 use super::*;

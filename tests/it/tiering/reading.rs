@@ -85,6 +85,7 @@ fn offset_lookups_and_http_searches_span_both_tiers() {
     let cluster = bucket.start(1);
     let api = Api::of(&cluster, 0);
     create_tiered(&cluster, "t");
+    // The latest tiered offset.
     assert_eq!(list_offset(&cluster, "t", -5), -1);
     let produce = |ms: i64| {
         let timestamp = format!("2020-01-01T00:00:00.{ms:03}Z");
@@ -94,9 +95,12 @@ fn offset_lookups_and_http_searches_span_both_tiers() {
     [10, 30, 20].into_iter().for_each(produce);
     offload(&cluster, "t");
     run(&cluster, "config set topic t local.retention.ms=-1");
+    // The offset of the max timestamp.
     assert_eq!(list_offset(&cluster, "t", -3), 1);
     produce(40);
 
+    // The special timestamps of ListOffsets: latest, earliest, max timestamp, earliest local,
+    // latest tiered, and earliest pending upload.
     let boundaries = [(-1, 4), (-2, 0), (-3, 3), (-4, 3), (-5, 2), (-6, 3)];
     let times = [(0, 0), (20, 1), (31, 3), (41, -1)].map(|(ms, offset)| (EPOCH_MS + ms, offset));
     for (timestamp, offset) in boundaries.into_iter().chain(times) {

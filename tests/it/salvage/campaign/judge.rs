@@ -1,4 +1,5 @@
-//! Compares what clients get with what was acknowledged. Only a report excuses a difference.
+//! Compares what clients get with what was acknowledged. A difference is allowed only if the report
+//! of a `rookery salvage` has announced it.
 
 use super::workload::{GROUP_OFFSET, PLAIN_START, Records, Written, accept_jobs, latest, read};
 use crate::harness::Cluster;
@@ -35,6 +36,7 @@ impl Reports {
         })
     }
 
+    /// Whether a report lists this offset as lost, or admits that it may be.
     fn names_loss(&self, topic: &str, offset: i64) -> bool {
         let contains = |range: &Value| (range["start"].as_i64()..range["end"].as_i64()).contains(&Some(offset));
         let is_above_end = self.any(topic, |_, log| log["offsets"]["end"].as_i64() <= Some(offset));
@@ -47,6 +49,7 @@ impl Reports {
         self.any(topic, |_, log| !items(&log["lost"]).is_empty()) || self.names_loss(topic, i64::MAX)
     }
 
+    /// Whether a report lists `name` among the affected items of this `kind`, such as `keys`.
     fn names(&self, topic: &str, kind: &str, name: &str) -> bool {
         self.any(topic, |_, log| items(&log["affected"][kind]).iter().any(|it| it == name))
     }

@@ -54,14 +54,14 @@ fn damage(data_dir: &Path, random: &mut StdRng) -> String {
 }
 
 #[derive(Debug, PartialEq)]
-enum Next {
+enum NextStep {
     Serves,
     Salvage,
     Recover,
 }
 
 /// Waits until the node has exited, names a command, or has read all that it stores.
-fn await_verdict(cluster: &mut Cluster) -> Next {
+fn await_verdict(cluster: &mut Cluster) -> NextStep {
     let began = Instant::now();
     let discard = format!("rookery salvage --data-dir {} --discard", cluster.data_dir(0).display());
     let mut is_scrubbing = false;
@@ -73,11 +73,11 @@ fn await_verdict(cluster: &mut Cluster) -> Next {
             false => fs::read_to_string(cluster.log(0)).unwrap().lines().last().unwrap().to_owned(),
         };
         if message.replace(&discard, "").contains("rookery salvage") {
-            return Next::Salvage;
+            return NextStep::Salvage;
         } else if message.contains("rookery quorum recover --data-dir")
             || message.contains("loss with `rookery quorum recover`")
         {
-            return Next::Recover;
+            return NextStep::Recover;
         }
         assert!(is_running && began.elapsed() < WAIT_TIMEOUT, "no way out: {message}\n{}", cluster.tail(0));
         if not_ready.is_none() && cluster.view(0).is_some_and(|view| view["partitions"]["offline"] == 0) {
@@ -86,7 +86,7 @@ fn await_verdict(cluster: &mut Cluster) -> Next {
             }
             if let Some(scrub) = cluster.get(0, "/admin/v1/scrub").filter(|scrub| scrub["running"] == false) {
                 if scrub["damaged"] == 0 && scrub["logs_unread"] == 0 {
-                    return Next::Serves;
+                    return NextStep::Serves;
                 }
                 is_scrubbing = false;
             }
@@ -109,7 +109,7 @@ fn follow_messages(bucket: &TestBucket, cluster: &mut Cluster, written: &Written
     for _ in 0..COMMANDS_MAX {
         bucket.launch(cluster, 0);
         let next = await_verdict(cluster);
-        if next == Next::Serves {
+        if next == NextStep::Serves {
             let status = cluster.get(0, "/admin/v1/quorum/recovery").unwrap();
             for id in status["unknown_logs"].as_array().unwrap().iter().map(|logs| logs["topic_id"].as_str().unwrap()) {
                 let adopted = cluster.quorum(&["recover", "--adopt", &format!("{id}={}", written.names_by_id[id])], 0);
@@ -120,7 +120,7 @@ fn follow_messages(bucket: &TestBucket, cluster: &mut Cluster, written: &Written
         if cluster.is_running(0) {
             cluster.terminate(0);
         }
-        if next == Next::Salvage {
+        if next == NextStep::Salvage {
             reports.salvages.push(accept_losses(cluster));
         } else {
             recover_quorum(cluster);
@@ -136,7 +136,7 @@ fn run_trials(seeds: impl Iterator<Item = u64>) -> Vec<String> {
     let written = fill(&bucket, &mut cluster);
     let directories = [cluster.data_dir(0), bucket.path()];
     let save = |ending: &str| directories.iter().for_each(|it| replace_with_copy(it, &it.with_extension(ending)));
-    // Until then, damage to the last commit looks like a torn write.
+    // Until `sync.mark` names the last commit, damage to it looks like a torn write.
     cluster.until("the last commit has a witness", || {
         let written = fs::metadata(cluster.data_dir(0).join("sync.mark")).unwrap().modified().unwrap();
         let age = rookery_base::clock::now().duration_since(written).ok()?;

@@ -1,4 +1,4 @@
-//! Fills the store that the trials damage.
+//! Fills the store that the salvage campaign damages. A job is a record of the queue `jobs`.
 
 use crate::harness::{Cluster, metadata};
 use crate::mirroring::run;
