@@ -151,15 +151,15 @@ impl ControllerChannel {
         let deadline = Instant::now() + timeout;
         let repeatable = request.is_repeatable();
         let mut backoff = BACKOFF;
-        let mut last = "no controller is known".to_owned();
+        let mut last_failure = "no controller is known".to_owned();
         loop {
             let attempt = match self.metadata.controller() {
-                None => Attempt::Retry(last),
+                None => Attempt::Retry(last_failure),
                 Some(node) => {
-                    let until = if repeatable { deadline.min(Instant::now() + TRY_MAX) } else { deadline };
+                    let attempt_deadline = if repeatable { deadline.min(Instant::now() + TRY_MAX) } else { deadline };
                     let attempt = tokio::select! {
                         biased;
-                        attempt = self.try_once(lane, node, &request, (until, deadline)) => attempt,
+                        attempt = self.try_once(lane, node, &request, (attempt_deadline, deadline)) => attempt,
                         // Stop waiting for a hung controller once its successor is known.
                         () = self.metadata.another_controller(node), if repeatable => {
                             Attempt::Retry(format!("node {node} is no longer the controller"))
@@ -171,14 +171,14 @@ impl ControllerChannel {
                     attempt
                 }
             };
-            last = match attempt {
+            last_failure = match attempt {
                 Attempt::Responded(applied, response) => return Ok((applied, response?)),
                 Attempt::Unknown(why) if !repeatable => return Err(ChannelError::TimedOut(why)),
                 Attempt::Retry(why) | Attempt::Unknown(why) => why,
             };
             let pause = backoff.next_delay();
             if Instant::now() + pause >= deadline {
-                return Err(ChannelError::TimedOut(last));
+                return Err(ChannelError::TimedOut(last_failure));
             }
             sleep(pause).await;
         }
@@ -189,10 +189,10 @@ impl ControllerChannel {
         lane: Lane,
         node: NodeId,
         request: &C,
-        (until, deadline): (Instant, Instant),
+        (attempt_deadline, deadline): (Instant, Instant),
     ) -> Attempt<C::Response> {
         if node == self.me {
-            return match timeout_at(until, request.submit_locally(&*self.metadata)).await {
+            return match timeout_at(attempt_deadline, request.submit_locally(&*self.metadata)).await {
                 Ok(Err(ControllerError::NotController)) => {
                     Attempt::Retry("this node is no longer the controller".to_owned())
                 }
@@ -200,7 +200,7 @@ impl ControllerChannel {
                 Err(_) => Attempt::Unknown("the local controller did not respond".to_owned()),
             };
         }
-        let left = until.saturating_duration_since(Instant::now());
+        let left = attempt_deadline.saturating_duration_since(Instant::now());
         let body = message::to_bytes(request);
         let request_bytes = body.len();
         match self.pool.call(node, lane, C::KIND, vec![body], left).await {

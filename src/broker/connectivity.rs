@@ -54,6 +54,7 @@ impl Advertising {
         match self.connectivity {
             _ if mutation!(ListIsolatedBroker) => true,
             Connectivity::Connected => true,
+            // Listed if it is still named as a leader, or if no partition is leaderless.
             Connectivity::CutOff => leaders.clone().any(|id| id == self.me) || leaders.all(|id| id != NodeId::NONE),
             Connectivity::Deposed => false,
         }

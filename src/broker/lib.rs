@@ -148,7 +148,7 @@ impl Broker {
     pub async fn settled_image(&self, leaders: impl Fn(&MetadataImage) -> BTreeSet<NodeId>) -> Arc<MetadataImage> {
         let (mut images, mut doubts) = (self.metadata.images(), self.departures.changes());
         let bound = Instant::now() + departures::DELAY_MAX;
-        let mut is_held = false;
+        let mut has_waited = false;
         loop {
             let image = images.borrow_and_update().clone();
             doubts.borrow_and_update();
@@ -157,7 +157,7 @@ impl Broker {
                 |id: &NodeId| !self.advertising().is_isolated() && !self.unreachable.lock().contains(id);
             let named = || leaders(&image).into_iter().filter(may_have_crashed).collect();
             let Some(until) = self.departures.doubted_until(&image, named) else { return image };
-            if !std::mem::replace(&mut is_held, true) {
+            if !std::mem::replace(&mut has_waited, true) {
                 metrics::counter!("rookery_broker_answers_held_total").increment(1);
             }
             // Further failures do not extend the wait.

@@ -82,7 +82,8 @@ impl LogReporter {
         }
         reports.sort_unstable_by_key(|report| report.partition);
         if let Some(marker) = &self.restore_marker {
-            // Otherwise an empty log may stand for one on another disk, whose loss is not accepted.
+            // If only some directories were restored, an empty log does not count as restored: the
+            // replica may have been on another disk, whose loss no operator has accepted.
             let is_whole_node = marker.directory_count() == self.replicas.stores().len();
             let stores = self.replicas.stores().iter().flatten().zip(&marker.restored);
             let restored: Vec<_> = stores.filter(|(_, is_restored)| **is_restored).map(|(store, _)| store.id).collect();

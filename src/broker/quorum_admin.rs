@@ -104,6 +104,7 @@ pub enum QuorumChangeError {
 }
 
 impl QuorumChangeError {
+    /// The error as it is sent to the calling node. `from_service` reads the same codes.
     fn to_service(&self, node: NodeId) -> PeerError {
         let (code, message) = match self {
             QuorumChangeError::NoVoter(_) => (1, node.to_string()),
@@ -271,15 +272,16 @@ impl QuorumAdmin {
         refusal
     }
 
+    /// Hands over the leadership of this node, which must be the active controller.
     pub(crate) fn transfer_here(&self) -> BoxFuture<'_, Result<NodeId, QuorumChangeError>> {
         Box::pin(async move {
             let quorum = self.active_here()?;
             if quorum.image().cluster.voters().len() < 2 {
                 return Err(QuorumChangeError::Failed("there is no other voter".to_owned()));
             }
-            let gone = quorum.transfer_leadership().await;
+            let has_resigned = quorum.transfer_leadership().await;
             let leader = quorum.leadership().borrow().leader.as_ref().map(|leader| leader.id.node_id);
-            match leader.filter(|leader| gone && *leader != self.me) {
+            match leader.filter(|leader| has_resigned && *leader != self.me) {
                 Some(next) => Ok(next),
                 None => Err(QuorumChangeError::Failed(format!(
                     "node {} resigned, but no other voter has been elected yet; `rookery cluster` shows the active \
@@ -326,6 +328,8 @@ impl QuorumAdmin {
         Ok(if changed { VoterChangeOutcome::Done } else { VoterChangeOutcome::NotNeeded })
     }
 
+    /// Finds the peer address of the requested node, and adds it. Returns whether the voters
+    /// changed.
     async fn add_here(
         &self,
         quorum: &MetadataQuorum,
@@ -348,12 +352,13 @@ impl QuorumAdmin {
             return self.add_at(quorum, requested, QuorumNode { address }).await;
         }
         // Probe before changing the address book: a wrong address could cut off a healthy voter.
-        let there = self.pool.probe_at(node, &address, RESPONSE_TIMEOUT).await;
-        if !matches!(there, ProbeOutcome::Responded { identity, .. } if identity.node_id == node) {
+        let probed = self.pool.probe_at(node, &address, RESPONSE_TIMEOUT).await;
+        if !matches!(probed, ProbeOutcome::Responded { identity, .. } if identity.node_id == node) {
             return Err(no_response(node, &address));
         }
         book.set(node, address.as_str(), None);
         let outcome = self.add_at(quorum, requested, QuorumNode { address }).await;
+        // If the voter was not added, restore its entry in the address book.
         match before {
             _ if outcome.is_ok() => {}
             Some(before) => book.set_either(node, before.address.clone(), before.other.clone()),

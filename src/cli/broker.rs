@@ -256,13 +256,13 @@ fn drain(http: &HttpAddress, id: i32, throttle: Option<u64>, wait: bool) -> Resu
     }
     let bar = progress(all, format!("replicas of broker {id} moved"));
     let mut notices = StallNotices::new();
-    let mut unwarned_at = Instant::now();
+    let mut last_without_warnings = Instant::now();
     while drain.replicas > 0 {
         sleep(POLL);
         if drain.warnings.is_empty() {
-            unwarned_at = Instant::now();
+            last_without_warnings = Instant::now();
             notices.show(&bar, || moving(http).map(|moving| stalls(&moving.moves)).unwrap_or_default());
-        } else if unwarned_at.elapsed() > USUAL_DELETION_TIME {
+        } else if last_without_warnings.elapsed() > USUAL_DELETION_TIME {
             notices.show(&bar, || vec![drain.warnings.join("; ")]);
         }
         // Repeating the request also moves replicas that were created just before the cordon.

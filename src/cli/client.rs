@@ -114,6 +114,7 @@ impl KafkaClient {
 
     fn may_retry(&self, error: &anyhow::Error, repeat: Repeat, topic: Option<&str>, is_retry: bool) -> bool {
         let Some(error) = error.downcast_ref::<ClientError>() else { return false };
+        // If no broker has ever responded, the address is probably wrong.
         let has_responded = is_retry || error.kafka().is_some() || !self.brokers().is_empty();
         has_responded && repeat.allows(error, topic.is_some_and(|topic| self.has_just_seen(topic)))
     }

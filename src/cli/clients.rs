@@ -157,6 +157,7 @@ fn list(arguments: &ClientsArguments, user: Option<String>) -> Result<()> {
                 gaps(&page).into_iter().for_each(|gap| say(format_args!("warning: {gap}")));
             }
             Err(error) if is_refresh && Failure::of(&error) == Failure::Unreached => say(format_args!("{error:#}")),
+            // Without a topic or a group, "not found" can only refer to the route itself.
             Err(error) if flags.topic.is_none() && flags.group.is_none() && Failure::of(&error) == Failure::Unknown => {
                 return Err(error.context("the node cannot list clients; it may run an older version"));
             }

@@ -114,6 +114,7 @@ impl ConsumeArguments {
         let mut from_file = self.address.cluster.properties.group.as_deref();
         let inspects =
             !self.partition.is_empty() || self.offset.is_some() || self.last.is_some() || self.until.is_some();
+        // `take` discards the group of the file.
         if inspects && self.group.is_none() && from_file.take().is_some() {
             say("ignoring group.id because of --partition, --offset, --last or --until");
         }

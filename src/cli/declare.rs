@@ -218,6 +218,7 @@ impl Admin for Session {
                 Method::Put(body) => http.put(path, body),
                 Method::Delete => http.delete(path),
             };
+            // A 404 becomes RESOURCE_NOT_FOUND, so that it differs from other failures.
             let response = response.map_err(|error| match error.downcast_ref::<Refusal>() {
                 Some(refusal) if refusal.status.as_u16() == 404 => ClientError::Refused {
                     code: ErrorCode::ResourceNotFound.code(),

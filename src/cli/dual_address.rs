@@ -29,16 +29,19 @@ pub struct DualAddress {
 args_from_flags!(DualAddress, DualFlags);
 
 impl DualAddress {
+    /// Chooses the HTTP address: `--http`, the environment, the properties file, or else through
+    /// the brokers. The environment yields to a flag that names a cluster, and the file to other
+    /// bootstrap servers than its own, because those may belong to another cluster.
     fn resolve(DualFlags { http, cluster }: DualFlags, matches: &ArgMatches) -> Self {
         let has_bootstrap = is_flag(matches, "bootstrap") || cluster.properties.bootstrap.is_some();
         let properties = &cluster.properties;
-        let by_flag =
+        let flag_names_cluster =
             is_flag(matches, "bootstrap") || (is_flag(matches, "command_config") && properties.names_cluster());
-        let from_file = properties
+        let url_from_file = properties
             .http_url
             .clone()
             .filter(|_| Some(&cluster.bootstrap) == properties.bootstrap.as_ref() || !has_bootstrap);
-        match http.filter(|_| is_flag(matches, "http") || !by_flag).or(from_file) {
+        match http.filter(|_| is_flag(matches, "http") || !flag_names_cluster).or(url_from_file) {
             Some(url) => {
                 Self { http: HttpAddress::new(&url, &properties.security), cluster, follows_http: !has_bootstrap }
             }

@@ -1,7 +1,9 @@
 //! `rookery group pause|resume|skip`, and the part of `reset` that moves a running group.
 //!
 //! The coordinator does the work. A command starts an operation, polls its status, and succeeds
-//! only if the coordinator has seen every member follow.
+//! only if the coordinator has seen every member *follow*: release its partitions and, unless the
+//! group is paused, continue from the group's offsets. A *move* changes the offsets of a running
+//! group.
 
 use super::confirm::{Confirm, abridged};
 use super::exit::Failure;

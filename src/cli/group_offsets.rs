@@ -177,6 +177,7 @@ pub async fn reset(arguments: ResetArguments) -> Result<()> {
         let lines = abridged(lines).into_iter().chain(preview.lines().cloned());
         let question = format!("Reset the offsets of group {group}?");
         confirm.ask_if(!preview.losses.is_empty(), lines, &question)?;
+        // A group with `CURSOR_PREFIX` is a share group that stores the progress of a redrive.
         if before.is_share || (!before.exists && group.starts_with(share_groups::CURSOR_PREFIX)) {
             client.patiently(async |client| set_start_offsets(client, &group, &topic, &offsets).await).await?;
         } else if before.members > 0
@@ -334,12 +335,14 @@ pub async fn places(
     group: &GroupSnapshot,
 ) -> Result<Vec<(i32, i64)>> {
     let mut offsets = BTreeMap::new();
-    client.patiently(async |client| add_places(client, topic, only, target, group, &mut offsets).await).await?;
+    client
+        .patiently(async |client| resolve_missing_offsets(client, topic, only, target, group, &mut offsets).await)
+        .await?;
     Ok(Vec::from_iter(offsets))
 }
 
 /// One attempt at the partitions that `offsets` lacks.
-async fn add_places(
+async fn resolve_missing_offsets(
     client: &mut KafkaClient,
     topic: &str,
     only: Option<i32>,

@@ -104,6 +104,7 @@ impl fmt::Display for HttpAddress {
 impl HttpAddress {
     fn resolve(flags: HttpFlags, matches: &ArgMatches) -> Self {
         let source = matches.value_source("http");
+        // The variable yields to a flag that may name another cluster.
         let is_chosen = match source {
             Some(ValueSource::CommandLine) => true,
             Some(ValueSource::EnvVariable) => !is_flag(matches, "bootstrap") && !is_flag(matches, "command_config"),
@@ -344,6 +345,7 @@ impl HttpAddress {
                 super::HTTP_VARIABLE
             )
         })?;
+        // The broker serves some routes only on its HTTP port, so repeat the request there.
         let port = match self.target() {
             Target::Tunnel(_, _, port) if response.status() == ONLY_ON_HTTP_PORT => port.as_deref(),
             _ => return Ok(response),

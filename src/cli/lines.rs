@@ -99,6 +99,7 @@ impl Lines {
         if !self.buffer.is_empty() && std::mem::take(&mut self.after_cr) && self.buffer[0] == b'\n' {
             self.buffer.advance(1);
         }
+        // Decide once whether a lone CR ends a line, which may need more input.
         if self.separator.is_none() && self.splits_at_cr.is_none() {
             let end = self.buffer.len().min(self.line_bytes_max.saturating_add(2));
             let has_lf = memchr(b'\n', &self.buffer[self.searched..end]).is_some();
@@ -125,9 +126,11 @@ impl Lines {
             self.buffer.advance(terminator_bytes);
             return Ok(Some(line));
         }
+        // The last line needs no terminator.
         if self.ended && (1..=self.line_bytes_max.saturating_add(terminator_bytes - 1)).contains(&self.buffer.len()) {
             return Ok(Some(self.buffer.split().freeze()));
         }
+        // The last bytes may begin a terminator, so they are searched again.
         self.searched = self.buffer.len().saturating_sub(terminator_bytes - 1);
         ensure!(self.searched <= self.line_bytes_max, "no line end within {} bytes", self.line_bytes_max);
         Ok(None)

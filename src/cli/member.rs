@@ -127,6 +127,7 @@ impl Member {
         let coordinator = self.coordinator().await?;
         let joined = self.rebalancing.send(&coordinator, &self.join, i16::MAX).await?;
         match ErrorCode::from_code(joined.error_code) {
+            // MEMBER_ID_REQUIRED carries the id for the next attempt (KIP-394).
             Some(ErrorCode::None | ErrorCode::MemberIdRequired) => self.join.member_id = joined.member_id.clone(),
             Some(ErrorCode::InconsistentGroupProtocol) => {
                 let offered: Vec<&str> = self.join.protocols.iter().map(|protocol| protocol.name.as_str()).collect();

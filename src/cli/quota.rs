@@ -130,18 +130,18 @@ pub async fn run(QuotaArguments { command, output, cluster }: QuotaArguments) ->
     };
     let request = quotas::alter(&entity, &changes, false);
     let altered = client.patiently(async |client| Ok(quotas::altered(&client.send_to_any(&request).await?)?)).await;
-    altered.map_err(|error| name_right(error, "changing a quota needs AlterConfigs on the cluster"))?;
+    altered.map_err(|error| explain_denial(error, "changing a quota needs AlterConfigs on the cluster"))?;
     output.show_json(&json!({ "entity": entity, "limits": changes }))
 }
 
 async fn all(client: &mut KafkaClient) -> Result<BTreeMap<Entity, Limits>> {
     let request = quotas::describe_all();
     let all = client.patiently(async |client| Ok(quotas::described(client.send_to_any(&request).await?)?)).await;
-    all.map_err(|error| name_right(error, "reading quotas needs DescribeConfigs on the cluster"))
+    all.map_err(|error| explain_denial(error, "reading quotas needs DescribeConfigs on the cluster"))
 }
 
 /// Adds `need` to a denial, whose error code does not say which right is missing.
-fn name_right(error: anyhow::Error, need: &'static str) -> anyhow::Error {
+fn explain_denial(error: anyhow::Error, need: &'static str) -> anyhow::Error {
     match error.downcast_ref().and_then(ClientError::kafka) {
         Some(ErrorCode::ClusterAuthorizationFailed) => error.context(need),
         _ => error,

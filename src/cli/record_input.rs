@@ -141,6 +141,7 @@ impl RecordParser {
         record.value.take_if(|value| self.flags.tombstone && value.is_empty());
         for (part, decoded) in [(Part::Key, &origin.key), (Part::Value, &origin.value)] {
             if self.encoder.encodes(part) {
+                // A flag gives the schema, so the decoded JSON is encoded again below.
                 if let (Some(data), Some(json)) = (record.part_mut(part), &decoded.json) {
                     *data = json.clone().into();
                 }

@@ -29,6 +29,7 @@ pub struct Origin {
 pub fn line(object: Value, decoded: Option<&DecodedRecord>) -> String {
     let mut line = object.to_string();
     let Some(DecodedRecord { key, value }) = decoded else { return line };
+    // Reopens the object by removing its closing brace.
     line.pop();
     for (part, data) in [("key", key), ("value", value)] {
         let Some(data) = data else { continue };
@@ -114,6 +115,7 @@ pub fn parse(line: &[u8], mut record: NewRecord) -> Result<(NewRecord, Origin)> 
                 origin.topic = typed(json, "a topic name").unwrap_or_default();
                 Ok(())
             }
+            // Fields that the readers print, but that a new record cannot set.
             "offset" | "tstype" | "broker" | "groups" | "receipt" | "delivery_count" | "lock_ms" => Ok(()),
             "is_truncated" => bail!("the record is truncated; `rookery consume` prints all of it"),
             _ => {

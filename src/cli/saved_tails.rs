@@ -156,6 +156,8 @@ impl Outcomes {
         Ok(Self(outcomes))
     }
 
+    /// A transactional batch has the outcome of its producer's next marker; without one, it is not
+    /// committed.
     fn is_committed(&self, batch: &RecordBatch) -> bool {
         let producer_id = batch.header().producer_id;
         let marker = self.0.range((producer_id, batch.base_offset())..=(producer_id, i64::MAX)).next();

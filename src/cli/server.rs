@@ -190,11 +190,11 @@ pub fn run(command: ServerCommand, node: &dyn NodeRunner) -> anyhow::Result<()> 
     let budget = config.limits.memory.budget;
     allocator::limit_kept_buffers(budget);
     runtime.spawn(allocator::trim_regularly());
-    match memory::machine_bytes().filter(|there| *there < budget) {
+    match memory::machine_bytes().filter(|available| *available < budget) {
         None => tracing::info!(mib = budget >> 20, "memory.budget"),
-        Some(there) => tracing::warn!(
+        Some(available) => tracing::warn!(
             mib = budget >> 20,
-            there = there >> 20,
+            there = available >> 20,
             "memory.budget exceeds the available memory: lower it, or this node may be killed under load"
         ),
     }

@@ -72,8 +72,8 @@ pub async fn in_partitions(kafka: &Kafka, partitions: Vec<TopicPartition>) -> Bl
 
 async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Option<BlockingTransactions> {
     // In this order, a partition without transactions never appears to have unstable records.
-    let ends = step(offsets_on(kafka, leader, led, LATEST, IsolationLevel::ReadUncommitted)).await?;
-    let stable = step(offsets_on(kafka, leader, led, LATEST, IsolationLevel::ReadCommitted)).await?;
+    let ends = within_step_timeout(offsets_on(kafka, leader, led, LATEST, IsolationLevel::ReadUncommitted)).await?;
+    let stable = within_step_timeout(offsets_on(kafka, leader, led, LATEST, IsolationLevel::ReadCommitted)).await?;
     let mut unstable = Vec::new();
     let mut unchecked_partitions = 0;
     for id in led {
@@ -85,7 +85,8 @@ async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Opt
     unstable.sort_by_key(|(_, records)| Reverse(*records));
     unchecked_partitions += unstable.len().saturating_sub(EXAMINED_MAX);
     let unstable: BTreeMap<_, _> = unstable.into_iter().take(EXAMINED_MAX).collect();
-    let mut transactions = step(oldest_open(kafka, leader, &unstable)).await?;
+    let mut transactions = within_step_timeout(oldest_open(kafka, leader, &unstable)).await?;
+    // Steps 3 and 4. They run a second time only if a transaction appears to be hanging.
     for is_recheck in [false, true] {
         if is_recheck && transactions.iter().any(|found| found.ownership == Ownership::Hanging) {
             tokio::time::sleep(RECHECK_DELAY).await;
@@ -93,8 +94,8 @@ async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Opt
             break;
         }
         // There can be millions of idle ids, and only a hanging transaction can belong to one.
-        let owners = step(owners(kafka, &transactions, is_recheck)).await;
-        let later = step(oldest_open(kafka, leader, &unstable)).await?;
+        let owners = within_step_timeout(owners(kafka, &transactions, is_recheck)).await;
+        let later = within_step_timeout(oldest_open(kafka, leader, &unstable)).await?;
         let still_open: BTreeSet<_> = later.iter().map(start).collect();
         transactions.retain(|found| still_open.contains(&start(found)));
         transactions.iter_mut().for_each(|found| set_owner(found, owners.as_ref()));
@@ -102,6 +103,7 @@ async fn on_leader(kafka: &Kafka, leader: NodeId, led: &[TopicPartition]) -> Opt
     Some(BlockingTransactions { transactions, unchecked_partitions })
 }
 
+/// Identifies a transaction across steps 2 and 4: its partition and its first offset.
 fn start(found: &BlockingTransaction) -> (&str, i32, i64) {
     (&found.topic, found.partition, found.first_offset)
 }
@@ -123,7 +125,7 @@ fn set_owner(found: &mut BlockingTransaction, owners: Option<&BTreeMap<i64, Tran
     };
 }
 
-async fn step<T>(request: impl Future<Output = Result<T, ClientError>>) -> Option<T> {
+async fn within_step_timeout<T>(request: impl Future<Output = Result<T, ClientError>>) -> Option<T> {
     timeout(STEP_TIMEOUT, request).await.ok()?.ok()
 }
 

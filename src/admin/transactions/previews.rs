@@ -29,7 +29,7 @@ pub(crate) async fn preview_abort(caller: &Caller, id: &str) -> Result<ChangePre
     })
 }
 
-/// `node` is authorized, and has the node's rights.
+/// The request must be authorized already: `node` acts with the rights of this node.
 pub(crate) async fn preview_hanging_abort(
     node: &Caller,
     topic: &str,

@@ -1,5 +1,7 @@
-//! The planner's repairs (goals 1 to 3): replaces dead replicas, separates replicas in one rack,
-//! and relieves full disks. A *step* moves one replica, and a *slot* is an index in a replica list.
+//! The planner's repairs, its three most urgent goals: replaces dead replicas (*healing*),
+//! separates replicas in one rack, and relieves full disks. A *step* moves one replica, and a
+//! *slot* is an index in a replica list. A replica's *neighbours* are the partition's other
+//! replicas in its rack, except dead ones. A *receiver* is a broker that may get replicas.
 
 use super::model::{Model, NO_RACK, Step};
 use super::ranking::Ranking;
@@ -67,6 +69,7 @@ impl Repair<'_, '_> {
                 && (!model.partitions[*partition].state.is_reassigning() || self.blocks_healing(*partition))
         };
         let mut damaged: Vec<usize> = (0..model.partitions.len()).filter(is_damaged).collect();
+        // The partitions with the fewest in-sync replicas are healed first.
         damaged.sort_by_cached_key(|partition| self.in_sync(*partition).count());
         for partition in damaged {
             if let Err(cause) = self.heal(partition) {

@@ -1,7 +1,7 @@
 //! Each broker's fair share of each metric, and the thresholds around it.
 //!
-//! Stored bytes are shared in proportion to disk capacity, and all else equally. Only brokers that
-//! may receive replicas have a share, so a drained broker never looks underused.
+//! Stored bytes are shared in proportion to disk capacity, and all else equally. Only *receivers*,
+//! the brokers that may get replicas, have a share, so a drained broker never looks underused.
 //!
 //! A rack's share is limited to the replicas that it may hold. With three racks and three replicas,
 //! each rack has a third of the data, however many brokers it has.

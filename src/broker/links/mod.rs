@@ -6,6 +6,7 @@
 //! | a follower is cut off from this leader | `followers` | it proposes a smaller ISR |
 //!
 //! Both detectors are pure. [`LinkMonitor`] ticks them and sends their probes ([`probe`]).
+//! `isolation` probes the *witnesses*: the voters and a few other brokers.
 //!
 //! # Invariants
 //!

@@ -28,6 +28,7 @@ const ROUNDS: u32 = 3;
 const CONFIRMATION: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The *probation* is how long a marked disk must stay fast before its mark is removed.
 const PROBATION_MIN: Duration = Duration::from_secs(30);
 /// A mark within this time after a recovery is a relapse.
 const PROBATION_MAX: Duration = Duration::from_secs(16 * 60);

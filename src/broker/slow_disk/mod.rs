@@ -96,6 +96,7 @@ impl Host for SlowDiskMonitor {
         let image = self.metadata.image();
         let mut ids: Vec<_> = image.cluster.brokers().map(|broker| broker.id()).collect();
         ids.retain(|id| *id != me && image.cluster.is_active(*id) && !image.cluster.has_slow_disk(*id));
+        // Higher ids first, then wrap around to the lowest.
         ids.sort_by_key(|id| *id < me);
         let start = Instant::now();
         let peers = join_all(ids.into_iter().take(PEERS).map(|id| async move {

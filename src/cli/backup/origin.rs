@@ -60,6 +60,7 @@ async fn running_cluster(settings: &Settings) -> Result<Option<ClusterId>> {
     })?;
     let pool = pool_with_secret(secret)?;
     let lists = [settings.text("controller.quorum.voters"), settings.text("controller.quorum.bootstrap.servers")];
+    // An entry is `ID@HOST:PORT` or `HOST:PORT`.
     let addresses =
         lists.into_iter().flat_map(|list| list.split(',')).filter_map(|voter| voter.trim().rsplit('@').next());
     let polls = addresses.filter(|address| !address.is_empty()).map(|address| pool.identify(address, TIMEOUT));

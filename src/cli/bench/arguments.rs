@@ -196,6 +196,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 
 fn record_bytes(text: &str) -> Result<u64, String> {
     let all = bytes(text)?;
+    // Each value must hold its stamp: the record's number and due time (`payload.rs`).
     if all >= STAMP_BYTES as u64 { Ok(all) } else { Err(format!("must be at least {STAMP_BYTES} bytes")) }
 }
 

@@ -57,7 +57,7 @@ pub struct Partition {
     queue: VecDeque<NumberedBatch>,
     in_flight: usize,
     /// Whether a batch was acknowledged, so that the leader has state for this producer.
-    is_known: bool,
+    has_acknowledged_batch: bool,
     /// Nothing is sent until no batch is in flight: a batch is being retried, or those in flight
     /// went to another leader.
     draining: bool,
@@ -74,7 +74,7 @@ impl Partition {
             in_flight_max,
             queue: VecDeque::new(),
             in_flight: 0,
-            is_known: false,
+            has_acknowledged_batch: false,
             draining: false,
             not_before: 0,
             next_sequence: 0,
@@ -130,7 +130,7 @@ impl Partition {
         if self.is_resending() {
             self.in_flight == 0 && now >= self.not_before
         } else {
-            self.in_flight < if self.is_known { self.in_flight_max } else { 1 } && !self.draining
+            self.in_flight < if self.has_acknowledged_batch { self.in_flight_max } else { 1 } && !self.draining
         }
     }
 
@@ -161,7 +161,7 @@ impl Partition {
         match error {
             Some(ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
                 self.end_in_flight();
-                self.is_known = true;
+                self.has_acknowledged_batch = true;
                 // The response to a duplicate may have no offset.
                 if base_offset >= 0 {
                     self.end_offset = self.end_offset.max(base_offset + i64::from(sent.batch.count));

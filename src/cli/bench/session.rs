@@ -99,6 +99,7 @@ pub async fn write(
         )));
     }
     Brokers::begin(&common.broker_pids)?; // Fails on a wrong pid before the topic is created.
+    // `run` is a random id that tells the records of this run from others in the topic.
     let (clock, run) = (Clock::start(), random());
     let mut client = common.cluster.clone().client();
     let partitions = prepare(&mut client, common, load).await?;
@@ -362,12 +363,12 @@ async fn produce(
             Schedule::new(first, rate / count as f64)
         });
         let records = records.map(|records| records / count + u64::from(number < records % count));
-        let beat = Arc::new(PacerSignal::default());
+        let pacer_signal = Arc::new(PacerSignal::default());
         if let Some(schedule) = schedule {
-            pacers.push(Pacer::start(clock, schedule, beat.clone())?);
+            pacers.push(Pacer::start(clock, schedule, pacer_signal.clone())?);
         }
         let plan = Plan { schedule, measured_from, records, until };
-        writing.spawn(producer.run(plan, beat, signals.stop.clone(), signals.abandon.clone()));
+        writing.spawn(producer.run(plan, pacer_signal, signals.stop.clone(), signals.abandon.clone()));
     }
     let mut all = Produced::default();
     while let Some(ended) = writing.join_next().await {

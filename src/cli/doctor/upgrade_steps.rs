@@ -90,17 +90,17 @@ const STEPS: [Step; 14] = [
     Step {
         heading: "Mirrors",
         advice: "the cluster has a mirror; copy its ACLs with `rookery mirror alter NAME --acls`",
-        applies: |node| node.lists("/admin/v1/mirrors", "mirrors"),
+        applies: |node| node.lists_any("/admin/v1/mirrors", "mirrors"),
     },
     Step {
         heading: "Queues",
         advice: "the cluster has a queue; repeat `rookery queue create` for each, and delete those that are unused",
-        applies: |node| node.lists("/admin/v1/groups?type=SHARE&limit=1", "groups"),
+        applies: |node| node.lists_any("/admin/v1/groups?type=SHARE&limit=1", "groups"),
     },
     Step {
         heading: "Schemas",
         advice: "the registry has a subject, and now refuses more changes; test pending versions first",
-        applies: |node| node.lists("/admin/v1/schemas/subjects?limit=1", "subjects"),
+        applies: |node| node.lists_any("/admin/v1/schemas/subjects?limit=1", "subjects"),
     },
     Step {
         heading: "Declared files",
@@ -153,7 +153,7 @@ impl Node<'_> {
         response[field].as_array().cloned().context("unexpected response from the node")
     }
 
-    fn lists(&self, path: &str, field: &str) -> Result<bool> {
+    fn lists_any(&self, path: &str, field: &str) -> Result<bool> {
         Ok(!self.items(path, field)?.is_empty())
     }
 }

@@ -16,6 +16,7 @@ use rookery_raft::shell;
 pub(super) fn resync(http: &HttpAddress, scope: &MirrorScope, confirm: Confirm, output: OutputArgument) -> Result<()> {
     let mirror = scope.status(http, false)?;
     scope.check_topics(&mirror)?;
+    // Named topics are resynced in any state; otherwise only the stopped ones.
     let is_affected =
         |topic: &&MirrorTopicStatus| (topic.state == "stopped" && topic.is_created()) || !scope.topics.is_empty();
     let topics: Vec<_> = mirror.topics.iter().filter(is_affected).collect();

@@ -213,6 +213,7 @@ fn reversed_settings(
     };
     let mut settings = MirrorSettings { source, ..mirror.settings.clone() };
     if !arguments.scope.topics.is_empty() {
+        // These are patterns, in which a dot would match any character.
         settings.topics = arguments.scope.topics.iter().map(|topic| topic.replace('.', r"\.")).collect();
     }
     if !reverses_access(&arguments.scope, mirror) {

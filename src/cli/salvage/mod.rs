@@ -103,18 +103,18 @@ fn discard(SalvageArguments { data_dir, confirm, output, .. }: &SalvageArguments
 struct Topics {
     /// Empty unless the directory has a readable metadata log.
     image: Arc<MetadataImage>,
-    noted: TopicNames,
+    stored_names: TopicNames,
 }
 
 impl Topics {
     fn of(data_dir: &Path) -> Self {
         let stored = quorum_recover::lock(data_dir).and_then(|(directory, _)| quorum_recover::read(&directory));
-        Self { image: stored.map(|stored| stored.image).unwrap_or_default(), noted: topic_names::read(data_dir) }
+        Self { image: stored.map(|stored| stored.image).unwrap_or_default(), stored_names: topic_names::read(data_dir) }
     }
 
     fn topic(&self, log: &SalvagedLog) -> Option<NamedTopic> {
         let id = log.partition.topic_id;
-        NamedTopic::of(id, &self.image).or_else(|| self.noted.get(&id).cloned())
+        NamedTopic::of(id, &self.image).or_else(|| self.stored_names.get(&id).cloned())
     }
 
     fn name(&self, log: &SalvagedLog) -> Option<String> {

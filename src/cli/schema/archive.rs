@@ -1,9 +1,10 @@
 //! Reads a whole schema registry, for `rookery schema import` and `export`, through the routes that
 //! every implementation has.
 //!
-//! No such route lists the settings of subjects without versions, or separates a scope's own from
-//! inherited ones. So a source that has Rookery's list of settings is read through that.
-//! Its versions are then read in pages, instead of with five requests for each subject.
+//! A *scope* is a subject, a context or the whole registry. No such route lists the settings of
+//! subjects without versions, or separates a scope's own from inherited ones. So a source that has
+//! Rookery's list of settings is read through that. Its versions are then read in pages, instead of
+//! with five requests for each subject.
 
 use super::{if_present, qualify, qualify_beside, setting_path, status_of, version_path, versions_path};
 use crate::http::segment;

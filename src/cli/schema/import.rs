@@ -115,8 +115,9 @@ fn write_settings(target: &mut ImportTarget<'_>, archive: &Archive, report: &mut
     }
     for (scope, mode) in &archive.modes {
         let is_writable = mode == "READWRITE";
-        // These modes belong to the move, and would stop the producers here. A read-only subject
-        // would also refuse its corrected config.
+        // IMPORT, and a read-only mode of a context or the registry, were set for the migration,
+        // and would stop the producers here. A read-only subject whose config was refused would
+        // also refuse the corrected config.
         if mode == "IMPORT" || (!is_writable && (split_context(scope).1.is_empty() || unconfigured.contains(scope))) {
             say(format_args!("the mode {mode} of {} is not copied", scope_name(scope)));
         } else if !scope.is_empty() {

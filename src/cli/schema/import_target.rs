@@ -1,7 +1,7 @@
 //! Sends the requests of `rookery schema import` to this cluster, or previews them in a dry run.
 //!
 //! The node keeps nothing of a preview. So a dry run remembers the accepted versions, and sends
-//! those again that decide the result for a later one.
+//! those again, as *assumed* versions, that decide the result for a later one.
 
 use super::archive::with_retries;
 use super::import_versions::{VersionKey, key};
@@ -140,6 +140,8 @@ impl DryRun {
         self.accepted.push(body.clone());
     }
 
+    /// The accepted versions to send with `bodies`: the first with the same context, id or GUID,
+    /// and all that `bodies` or those reference, directly or not.
     fn assumed_by(&self, bodies: &[SchemaBody]) -> Vec<&SchemaBody> {
         let related = bodies.iter().flat_map(shared).filter_map(|part| self.first_with.get(&part).copied());
         let mut pending: Vec<_> = related.chain(bodies.iter().flat_map(|body| self.referenced_by(body))).collect();

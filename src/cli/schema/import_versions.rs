@@ -109,12 +109,14 @@ impl VersionWriter<'_, '_> {
         };
         let Some(holder) = holder.filter(|holder| holder.id != body.id) else { return Ok(Some(reason)) };
         let format = |body: &SchemaBody| body.schema_type.clone().filter(|name| name != "AVRO");
+        // The taken number has the same schema under another id, so references can keep it.
         if format(&holder) == format(body) && holder.schema == body.schema && holder.references == body.references {
             self.renumbered.insert(key(body), taken);
         }
         let stored = hidden.map_or_else(|| self.versions_down_to(&subject, body.id), Ok)?;
         let previewed = self.target.dry_run.iter().flat_map(|dry_run| dry_run.versions(&subject));
         let local: Vec<_> = stored.iter().chain(previewed).collect();
+        // A version that already has this id, as after an earlier import, keeps its number.
         let earlier = local.iter().filter(|it| it.id == body.id).max_by_key(|it| it.version);
         let highest = local.iter().copied().chain(self.source_versions(&subject)).filter_map(|it| it.version).max();
         let new_version = earlier.and_then(|it| it.version).unwrap_or(highest.unwrap_or(taken).saturating_add(1));

@@ -45,7 +45,8 @@ type Append = Fuse<BoxFuture<'static, Result<Appended, AppendError>>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RewriteStep {
-    /// The next step starts as soon as the log start has moved, or after the interval.
+    /// The log may have more to rewrite. The next step starts as soon as the log start has moved,
+    /// or after the interval.
     Continues,
     /// The remaining batches are kept for readers.
     Finished,
@@ -123,6 +124,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         }
     }
 
+    /// Names `action` on this partition for `stalls`, the registry of work that keeps failing.
     fn work(&self, action: &'static str) -> Work {
         let image = self.image.borrow();
         let topic = image.as_ref().and_then(|image| image.topics.by_name(self.config.topic));
@@ -200,6 +202,7 @@ impl<S: CoordinatorShard, L: CoordinatorLog> PartitionTask<S, L> {
         let bounds = self.log.bounds(partition, epoch).await?;
         let high_watermark = self.log.high_watermark(partition, epoch)?;
         let mut from = bounds.start;
+        // A hole is an offset where records may have been lost, as after an unclean election.
         let mut hole = bounds.hole;
         while from < bounds.end {
             let _read_memory = self.config.reads.take(self.config.load_bytes).await;

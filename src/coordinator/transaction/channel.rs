@@ -65,6 +65,7 @@ impl TransactionService {
         }
     }
 
+    /// Starts to serve calls. Until then, they fail as an unknown kind.
     pub fn open(&self, coordinator: Arc<TransactionCoordinator>) {
         assert!(self.coordinator.set(coordinator).is_ok(), "a node starts its broker role once");
     }
@@ -77,6 +78,7 @@ impl TransactionService {
     ) -> Vec<i16> {
         let MarkerRequest { generation, marker, partitions, shard } = request;
         let current_epoch = coordinator_epoch(&coordinator.broker.image(), shard);
+        // The sender is no longer the coordinator of that partition.
         if current_epoch > Some(marker.coordinator_epoch) {
             return vec![ErrorCode::TransactionCoordinatorFenced.code(); partitions.len()];
         }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const COLUMNS: usize = 7;
-// The bits of the column that holds the state and the producer epoch.
+// The flags column of a row has, from its lowest bit: the state, three flags, the producer epoch.
 const STATE_MASK: i64 = 0b111;
 const IS_V2: i64 = 1 << 3;
 const HAS_START: i64 = 1 << 4;
@@ -141,6 +141,8 @@ fn text(id: &[u8]) -> &str {
     std::str::from_utf8(id).expect("the key was a string")
 }
 
+/// Packs an idle id. The update time comes first, because the map finds its oldest ids by the first
+/// column. The start time and the previous producer id are stored as differences.
 fn to_row(Entry { metadata, connection }: &Entry) -> [i64; COLUMNS] {
     let has_start = metadata.start_unix_ms != -1;
     let flags = (IS_V2 * i64::from(metadata.version == TransactionVersion::V2))

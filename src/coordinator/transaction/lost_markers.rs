@@ -76,6 +76,7 @@ impl TransactionCoordinator {
             if producer_ids.is_empty() {
                 let mut cleared = self.cleared.lock();
                 cleared.insert(partition, unclean_epoch);
+                // Bounds the map by dropping partitions that no longer have an unclean epoch.
                 if cleared.len() > 2 * image.topics.unclean_partition_count() {
                     cleared.retain(|partition, _| image.topics.unclean_epoch(*partition).is_some());
                 }

@@ -26,6 +26,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+/// The leader epoch of partition `shard` of `__transaction_state`.
 pub(super) fn coordinator_epoch(image: &MetadataImage, shard: i32) -> Option<i32> {
     Some(image.topics.by_name(TRANSACTION_STATE_TOPIC)?.partition(shard)?.leader_epoch.0)
 }

@@ -47,7 +47,7 @@ impl MarkerSender {
     pub async fn send(self: Arc<Self>, shard: i32, marker: Marker, partitions: Partitions) {
         let started = Instant::now();
         let mut retry = Retry::new(self.broker.images());
-        // Invariant 6: an image from before the election may lack topics that exist.
+        // An image from before the election may lack topics that exist (invariant 6 in `mod.rs`).
         while coordinator_epoch(&retry.image(), shard) < Some(marker.coordinator_epoch) {
             retry.pause().await;
         }
@@ -71,6 +71,7 @@ impl MarkerSender {
                 tracing::warn!(producer_id, %partition, error = error.name(), "cannot write a transaction marker; retrying");
             }
             metrics::counter!("rookery_coordinator_transaction_marker_retries_total").increment(failed.len() as u64);
+            // A leader at `producer.state.max.bytes` refuses with POLICY_VIOLATION.
             if failed.iter().all(|(_, error)| *error == ErrorCode::PolicyViolation) {
                 tokio::time::sleep(started.elapsed().min(REFUSED_PAUSE_MAX)).await;
             }
@@ -132,6 +133,8 @@ impl MarkerSender {
         let marker = if mutation!(RemoteMarkersAbort) { Marker { commit: false, ..marker } } else { marker };
         let request = MarkerRequest { generation: call.generation, marker, partitions: targets.to_vec(), shard };
         let response = MARKER.call(&self.pool, leader, &request, CALL_TIMEOUT).await;
+        // After any other error the marker may still arrive. Dropping `call` unfinished makes the
+        // leader refuse that copy once it has seen a retry (`marker_fence.rs`).
         if matches!(response, Ok(_) | Err(PeerError::Overloaded)) {
             call.finish();
         }

@@ -129,9 +129,9 @@ impl Admission {
 
     /// Replaces the limits. Existing connections stay open.
     pub fn bound(&self, bounds: ConnectionBounds) {
-        self.bounds.send_if_modified(|now| {
-            let changed = *now != bounds;
-            *now = bounds;
+        self.bounds.send_if_modified(|current| {
+            let changed = *current != bounds;
+            *current = bounds;
             changed
         });
     }
@@ -219,6 +219,7 @@ impl ConnectionSlot {
             }
         } else if is_node_full {
             let crowd = clients.crowd().filter(|(_, _, from)| *from <= Instant::now());
+            // A pending login is evicted in preference to a connection of the busiest address.
             match crowd.filter(|_| logins.next_victim_began().is_none()) {
                 Some((_, most, _)) if 2 * count >= most => return Err(ConnectionRefusal::NodeFull(count)),
                 Some((busiest, _, _)) => {

@@ -332,6 +332,7 @@ async fn read_requests<'a>(
         if let Handled::Reply(_) = handled {
             clock.stop();
         }
+        // Only a request that still waits for its result stays in the backlog.
         let (backlog_share, muted) = admitted.filter(|_| matches!(handled, Handled::Later(_))).unzip();
         if queue.send((handled, clock, pending_response, backlog_share)).await.is_err() {
             return Ok(()); // the writer has failed, and reports the error

@@ -43,7 +43,7 @@ pub struct ListenerError {
     pub reason: String,
 }
 
-const BACKLOG: i32 = 1024;
+const TCP_BACKLOG: i32 = 1024;
 /// The pause after a failed accept, for example without free file descriptors. Retrying at once
 /// would spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -102,7 +102,7 @@ fn start_listening(socket: socket2::Socket) -> io::Result<TcpListener> {
     // Accepted sockets inherit this option, so their TIME_WAIT does not keep the next process from
     // binding the port.
     socket.set_reuse_address(true)?;
-    socket.listen(BACKLOG)?;
+    socket.listen(TCP_BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
 
@@ -202,7 +202,7 @@ async fn accept_all(
             config.admission.stalls().failed(work, refusal);
             continue;
         }
-        if let Err(error) = prepare(&stream) {
+        if let Err(error) = set_socket_options(&stream) {
             tracing::debug!(%peer, %error, "connection closed during setup");
             continue;
         }
@@ -214,7 +214,7 @@ async fn accept_all(
         let login = security.as_ref().filter(|security| secured::is_secured(security, &name));
         let login = login.map(|security| secured::login(security, &name, config.admission.begin_login(peer.ip())));
         tasks.spawn(chained(async move {
-            let _open = Open::begin(slot);
+            let _open = OpenConnection::begin(slot);
             let _listed = listed;
             if let Some(security) = &security
                 && !security.quotas.admit_connection(peer.ip()).await
@@ -241,24 +241,24 @@ async fn accept_all(
 }
 
 /// Counts an open connection until its task ends, even by a panic or an abort.
-struct Open {
+struct OpenConnection {
     _slot: ConnectionSlot,
 }
 
-impl Open {
+impl OpenConnection {
     fn begin(slot: ConnectionSlot) -> Self {
         metrics::gauge!("rookery_net_connections").increment(1);
         Self { _slot: slot }
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         metrics::gauge!("rookery_net_connections").decrement(1);
     }
 }
 
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     socket2::SockRef::from(stream).set_keepalive(true)
 }

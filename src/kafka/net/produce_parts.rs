@@ -94,7 +94,7 @@ impl Results {
             self.topics.entry((topic.name, topic.topic_id)).or_default().extend(topic.partition_responses);
         }
         self.endpoints.extend(response.node_endpoints.into_iter().map(|endpoint| (endpoint.node_id, endpoint)));
-        // The last part's time includes the debt of the earlier ones.
+        // The last part's throttle time already covers the bytes of the earlier ones.
         self.throttle_time_ms = response.throttle_time_ms;
     }
 
@@ -160,6 +160,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
     ) -> Result<Handled, CloseReason> {
         let version = self.header.api_version;
         let is_flexible = ApiKey::Produce.is_flexible(version);
+        // The client id is not a compact string, even in a flexible header.
         let is_compact = false;
         self.header.client_id = frame.text(is_compact).await?;
         frame.skip_tags(is_flexible).await?;
@@ -287,6 +288,7 @@ impl<'a, 'c> PartWriter<'a, 'c> {
         let encoded = request_frame(&request, version, self.header.correlation_id, self.header.client_id.as_deref());
         drop(request);
         let mut encoded = encoded.map_err(|error| frame.malformed(error))?.into_bytes();
+        // The handler takes a frame without its length prefix.
         encoded.advance(4);
         memory.keep(encoded.len());
 

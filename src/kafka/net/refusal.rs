@@ -79,7 +79,8 @@ fn each<E, R: Default>(entries: impl IntoIterator<Item = E>, results: &mut Vec<R
     }));
 }
 
-/// The response that refuses `request`. `None` for an API that has no handler.
+/// The response that refuses `request`. `None` for an API that has no handler, and for Produce with
+/// acks=0.
 fn error_response(request: RequestKind, version: i16, message: &SmolStr) -> Option<ResponseKind> {
     let code = match request.key() {
         ApiKey::Produce => ErrorCode::RecordListTooLarge.code(),

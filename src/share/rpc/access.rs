@@ -35,7 +35,7 @@ impl LocalBroker {
         let image = self.broker.image();
         let Some(authorizer) = self.authorizer(&image) else { return Ok(()) };
         let access = Access::new(authorizer, client.principal.clone(), client.address, client.listener.clone());
-        // The sender records what is allowed.
+        // The sending node has already logged an allowed request, so only a denial is logged here.
         let may = |action: Action<'_>| {
             access.allows_silently(&image.acls, action) || access.allows(&image.acls, action, request)
         };

@@ -124,7 +124,8 @@ impl ShareRouter {
     ) -> Result<i64, RpcError> {
         let call = Purge { client, key: SharePartitionKey { group_id: group.into(), partition }, end };
         let purged = self.call(Target::Coordinator(group), &call, LOAD_TIMEOUT).await?;
-        // This makes the leader check its token, which the fetches of members do not.
+        // The inspection makes the leader check its fencing token and so notice the purge. The
+        // fetches of members do not check it.
         match self.inspect(group, partition, RecordQuery::default()).await {
             Err(error) if error.code != ErrorCode::GroupIdNotFound => Err(error),
             _ => Ok(purged),

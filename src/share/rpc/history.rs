@@ -55,7 +55,8 @@ pub struct PartitionHistory {
     pub may_be_markers: bool,
     /// Set if retention is close to the unread records, or if `offset` is deleted.
     pub threat: Option<Threat>,
-    /// Whether retention waits for this group. A size then refers to the cap of that hold.
+    /// Whether retention waits for this group. A size in `threat` then refers to the limit on the
+    /// data that is kept for it.
     pub is_held: bool,
 }
 

@@ -120,6 +120,7 @@ impl Search {
         let next = previous.map_or(offset, Oldest::offset).max(offset).max(log_start);
         let oldest = match previous {
             _ if next >= end => Oldest::None { next },
+            // The last result still holds, because no abort or compaction can have hidden it.
             Some(Oldest::Record(record)) if record.offset == next && record.is_stable && !is_compacted => {
                 let appended_ms = limited_to_append(&replica, record.offset, record.appended_ms);
                 Oldest::Record(OldestRecord { appended_ms, ..record })
@@ -188,6 +189,7 @@ impl Search {
         (self.reads < READS_MAX).then_some((next, max_bytes))
     }
 
+    /// Sets `oldest` from one read that began at offset `from`.
     fn examine(&mut self, from: i64, read: LogRead, aborted: &[AbortedTransaction]) {
         for bytes in read.batches {
             let Ok(batch) = RecordBatch::parse(bytes) else { return };
@@ -238,6 +240,7 @@ fn has_record_from(batch: &RecordBatch, offset: i64) -> bool {
         return false;
     }
     let target_delta = offset.saturating_sub(header.base_offset);
+    // Offset deltas are distinct, so the last one is at least `records_count - 1`.
     if target_delta < i64::from(header.records_count) {
         return true;
     }

@@ -37,8 +37,9 @@ const BYTES_MAX: usize = 4 << 20;
 /// for a slow leader make the others smaller instead of blocking them.
 const MEMORY_DIVISOR: usize = 16;
 const BYTES_MIN: usize = 4 << 10;
-/// It also reserves at least this fraction of the largest batch, which bounds the batches on their
-/// way to this multiple of the memory. Few batches are that large, and the memory is small.
+/// An acquisition also reserves at least this fraction of the largest batch, so the batches in
+/// transit take at most this multiple of the memory. Reserving a whole batch would waste the small
+/// pool, because few batches are that large.
 const BATCH_DIVISOR: usize = 8;
 /// The memory of a decoded header, which may take only two bytes in its batch.
 const HEADER_COST: usize = 96;
@@ -111,13 +112,15 @@ struct EmptyResult(Result<Vec<DeliveredRecord>, RpcError>);
 
 impl EmptyResult {
     /// Records an attempt. Returns its result if that ends the receive.
-    fn note(
+    fn record_attempt(
         &mut self,
         attempt: Result<Vec<DeliveredRecord>, RpcError>,
     ) -> Option<Result<Vec<DeliveredRecord>, RpcError>> {
+        // Records end the receive, and so does an error that no retry can fix.
         if attempt.as_ref().map_or_else(|error| !error.code.is_retriable(), |records| !records.is_empty()) {
             return Some(attempt);
         }
+        // Once an attempt has succeeded without records, later errors do not replace it.
         if self.0.is_err() {
             self.0 = attempt;
         }
@@ -159,14 +162,14 @@ impl ShareRouter {
             };
             let attempt = self.acquire(&source, &request, memory_deadline).await;
             turns.push(turn(source, if attempt.is_ok() { PAUSE_AFTER_MISS } else { PAUSE_AFTER_ERROR }));
-            if let Some(result) = empty.note(attempt) {
+            if let Some(result) = empty.record_attempt(attempt) {
                 return result;
             }
         }
         empty.0
     }
 
-    /// Steps 1 and 2. `None` if the receive goes on.
+    /// Steps 1 and 2 of the module doc. `None` if the receive goes on to wait.
     async fn try_each(
         &self,
         sources: &[Source],
@@ -177,7 +180,7 @@ impl ShareRouter {
         // Hashed, because groups that take turns would each meet the same leader every time.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.receives.fetch_add(1, Ordering::Relaxed));
         let first = &sources[(hash as usize).checked_rem(sources.len())?];
-        if let Some(result) = empty.note(self.acquire(first, request, memory_deadline).await) {
+        if let Some(result) = empty.record_attempt(self.acquire(first, request, memory_deadline).await) {
             return Some(result);
         }
         let mut checks = FuturesUnordered::new();
@@ -190,7 +193,7 @@ impl ShareRouter {
             } else {
                 self.acquire(&sources[index], request, memory_deadline).await
             };
-            if let Some(result) = empty.note(attempt) {
+            if let Some(result) = empty.record_attempt(attempt) {
                 return Some(result);
             }
         }

@@ -105,6 +105,7 @@ impl ShareSessions {
                 self.end(&mut table, key, orderly);
             }
             table.remove(key);
+            // A holder stands for all groups whose ids differ only in numbers or random words.
             let holder = Holder::of_id(&key.group);
             let held = table.sessions_by_holder.of(&holder);
             if table.sessions.len() >= self.sessions_max.saturating_add(margin(self.sessions_max, held)) {

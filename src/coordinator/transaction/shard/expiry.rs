@@ -114,14 +114,14 @@ impl TransactionShard {
         if bytes <= budget.headroom(Growth::New) {
             return true;
         }
-        let own = Holder::of_id(id);
-        let large = budget.limit() / LARGE_DIVISOR;
+        let own_holder = Holder::of_id(id);
+        let large_bytes = budget.limit() / LARGE_DIVISOR;
         let heaviest = budget.heaviest(CANDIDATES_MAX);
-        let most = heaviest.first().map_or(0, |(_, held)| *held);
-        let heavy = heaviest.into_iter().filter(|(_, held)| *held >= large.max(most / 2));
+        let heaviest_bytes = heaviest.first().map_or(0, |(_, held)| *held);
+        let heavy = heaviest.into_iter().filter(|(_, held)| *held >= large_bytes.max(heaviest_bytes / 2));
         let mut candidates: Vec<Holder> = heavy.map(|(holder, _)| holder).collect();
-        if bytes > budget.headroom_for(&own, growth) && budget.held_by(&own) >= large {
-            candidates.push(own.clone());
+        if bytes > budget.headroom_for(&own_holder, growth) && budget.held_by(&own_holder) >= large_bytes {
+            candidates.push(own_holder.clone());
         }
         let before = self.account.usage().bytes;
         for holder in &candidates {
@@ -131,7 +131,7 @@ impl TransactionShard {
                 }
             }
         }
-        budget.admit_for(&own, growth, bytes, &id)
+        budget.admit_for(&own_holder, growth, bytes, &id)
     }
 
     /// Expires a batch of the holder's oldest ids, except `kept`. False if none is old enough.
