@@ -166,6 +166,7 @@ impl ClientRow {
     }
 
     fn add(&mut self, other: &Self) {
+        // An error of the last minute takes precedence over an older one.
         if other.last_error.is_some() && (self.last_error.is_none() || other.last_minute.errors > Some(0)) {
             self.last_error.clone_from(&other.last_error);
         }

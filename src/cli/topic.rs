@@ -169,6 +169,7 @@ pub async fn create(client: &mut KafkaClient, topic: CreatableTopic, if_not_exis
     let name = topic.name.to_string();
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: TRY_MAX_MS, ..Default::default() };
     let mut may_be_created = false;
+    // The outer error is retried by `patiently`, and the inner one is not.
     let created = client.patiently(async |client| {
         let response = match client.send_to_any(&request).await {
             Ok(response) => response,

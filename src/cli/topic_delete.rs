@@ -49,7 +49,9 @@ async fn confirm_deletion(cluster: &ClusterAddress, name: &str, confirm: Confirm
     let topic = cluster.clone().client().topic(name).await?;
     let found = check(topic.error_code, None).with_context(|| format!("topic {name}"));
     if found.is_err() {
-        // A script may be faster than this broker's metadata, so there the controller decides.
+        // A script may be faster than this broker's metadata, so without a prompt the controller
+        // decides whether the topic exists. A name that may be internal also needs `--yes` for
+        // that.
         let may_be_internal = name.starts_with('_') && !confirm.is_given();
         return if confirm.prompts() || may_be_internal { found } else { Ok(()) };
     }

@@ -86,7 +86,7 @@ fn summary_table(summaries: &[Value]) -> String {
 }
 
 /// Runs a request of the HTTP API on a thread that the process does not wait for.
-async fn in_time<T: Send + 'static>(request: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn within_details_max<T: Send + 'static>(request: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (sender, response) = oneshot::channel();
     std::thread::spawn(move || drop(sender.send(request())));
     timeout(DETAILS_MAX, response).await.map_err(|_| anyhow!("no response within {} s", DETAILS_MAX.as_secs()))??
@@ -98,14 +98,14 @@ pub async fn describe(cluster: ClusterAddress, name: &str, output: OutputArgumen
     let topic = client.topic(name).await?;
     check(topic.error_code, None).with_context(|| format!("topic {name}"))?;
     let api = HttpAddress::through(cluster);
-    let logs = in_time({
+    let logs = within_details_max({
         let api = api.clone();
         let path = format!("/admin/v1/topics/{}", segment(name));
         move || all_pages(&api, &path, "partitions", &[])
     });
     let parameters = [("topic", name), ("sort", "bytes"), ("order", "desc"), ("limit", &CLIENTS_MAX.to_string())]
         .map(|(name, value)| (name, value.to_owned()));
-    let users = in_time(move || api.get_with::<ClientPage>(clients::PATH, &parameters));
+    let users = within_details_max(move || api.get_with::<ClientPage>(clients::PATH, &parameters));
     let resource = ConfigResource::topic(name);
     let (configs, logs, users) = tokio::join!(client.describe_configs(&resource, None), logs, users);
     let configs = configs.unwrap_or_else(|error| {
@@ -185,7 +185,8 @@ fn held_groups<'a>(configs: &BTreeMap<&str, &'a str>) -> Vec<&'a str> {
     retention_hold::groups(configs.get(HOLD_GROUPS).copied().unwrap_or_default()).collect()
 }
 
-/// The limits of retention, and its hold. `None` if they are unknown or do not apply.
+/// The limits of retention, and its *hold*: the groups whose unread records it keeps. `None` if
+/// they are unknown or do not apply.
 fn retention(configs: &BTreeMap<&str, &str>) -> Option<String> {
     configs.get("cleanup.policy").filter(|policy| policy.contains("delete"))?;
     let setting = |name: &str| format!("{name}={}", escape(configs.get(name).copied().unwrap_or("unknown")));

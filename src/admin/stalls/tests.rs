@@ -1,4 +1,5 @@
-//! How the stalls and findings of all nodes are merged and reported.
+//! How the *stalls* (work that keeps failing) and the findings of all nodes are merged and
+//! reported.
 
 use super::*;
 use crate::health::other_nodes;

@@ -176,6 +176,7 @@ async fn list_acls(
     let Query(query) = query?;
     let filter = acls::parse_filter(query.filter())?;
     let after = page.after::<AclKey>()?;
+    // A DescribeAcls for the empty name has almost no result. The list itself comes from the image.
     let unnamed = Filter { resource_name: Some(""), pattern_type: Some("LITERAL"), ..Filter::default() };
     let probe = acls::describe(Filter { resource_type: Some("CLUSTER"), ..unnamed })?;
     let image =

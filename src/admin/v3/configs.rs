@@ -188,6 +188,7 @@ impl Owner {
             source: self::source(s.source),
         };
         let def = config_def::definition(self.resource.kind, name);
+        // Some configs of `_schemas` are fixed while this cluster runs the schema registry.
         let is_pinned = self.family == "Topic"
             && self.resource.name == SCHEMAS_TOPIC
             && scope.image.schema_registry().is_some()

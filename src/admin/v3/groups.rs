@@ -160,6 +160,7 @@ pub async fn group_ids(scope: &Scope, page: &Page, kinds: GroupKinds) -> Result<
         if is_complete || ids.len() >= needed {
             return Ok(ids);
         }
+        // Too many of those groups were filtered out, so ask for more.
         limit = limit.saturating_mul(8);
     }
 }

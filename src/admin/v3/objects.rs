@@ -60,6 +60,7 @@ impl Objects {
                 ));
             }
         }
+        // Scans up to the brace that closes the object.
         while self.scanned < self.buffer.len() && !(self.scanned > 0 && self.depth == 0) {
             self.scan_byte(self.buffer[self.scanned]);
             self.scanned += 1;

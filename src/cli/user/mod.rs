@@ -163,6 +163,7 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
         }
     };
     let (password, request) = new.prepare()?;
+    // Kept in case the cluster refuses to set both SCRAM mechanisms in one request.
     let mut requests = users::one_by_one(&request);
     let request = if only_new { users::only_new(request) } else { request };
     let ends_login = false;

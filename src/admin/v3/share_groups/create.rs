@@ -224,9 +224,9 @@ impl KnownGroups {
 /// It cannot with an authorizer. The group may later receive from any topic, whose failed records
 /// would then reach other readers, or stall on the ACLs of the first worker.
 pub async fn before_receive(api: &Api, scope: &Scope, group: &str, topics: &[String]) -> Result<(), Problem> {
-    let is_decided =
+    let has_dead_letter_config =
         scope.image.configs.of(&configs::of_group(group)).is_some_and(|set| set.contains_key(DEAD_LETTER_TOPIC));
-    if is_decided {
+    if has_dead_letter_config {
         return Ok(());
     }
     ShareRouter::check_enabled(&scope.image)?;

@@ -120,6 +120,7 @@ pub async fn list_unfinished_records(
         limit: if state == Some(UnfinishedState::Unread) { 0 } else { size },
         state: STATES.iter().find(|(shown, _)| Some(*shown) == state).map(|(_, tracked)| *tracked),
     };
+    // Unread records are listed without a filter, or with the filter `unread`.
     let with_unread = query.state.is_none();
     let report = queues::report(&scope.caller, group.id(), &id, query).await?;
     let report = report.ok_or_else(|| Problem::not_found(format!("group `{}` has not started in {id}", group.id())))?;
@@ -135,6 +136,7 @@ pub async fn list_unfinished_records(
         data.push(with_decoded(shown, decoder.as_ref(), record).await?);
     }
     let mut next = if with_unread { from.max(report.inspection.end_offset) } else { report.log_end };
+    // The leader does not track unread records, so they come from the log.
     if data.len() < size && next < report.log_end {
         let unread = reader.page(&id, next).await?;
         let unread_count =

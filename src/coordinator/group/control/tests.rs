@@ -1,5 +1,5 @@
-//! Tests the pausing, resuming and moving of groups in the cases that the simulation in
-//! `consumer/simulation/control.rs` does not reach.
+//! Tests the pausing and resuming of running groups, and the moving of their offsets, in the cases
+//! that the simulation in `consumer/simulation/control.rs` does not reach.
 
 use super::*;
 use crate::group::bench::{self, Bench};

@@ -1,4 +1,4 @@
-//! A coordinator and a dead-letter topic in memory.
+//! A group coordinator and a dead-letter topic in memory, for the share manager's tests.
 
 use super::*;
 use crate::dead_letter::DeadLetters;

@@ -86,12 +86,15 @@ impl Chunk {
                     continue;
                 }
                 // Most records have another key, so their values are not decoded.
-                let other_key = query.key.as_deref().filter(|key| record.key != Some(*key));
-                let mut decoded = decode(RecordRef { value: record.value.filter(|_| other_key.is_none()), ..record });
-                let has_key = other_key.is_none_or(|key| has_decoded_key(decoded.as_deref(), key));
-                if has_key && other_key.is_some() {
+                let unmatched_key = query.key.as_deref().filter(|key| record.key != Some(*key));
+                let mut decoded =
+                    decode(RecordRef { value: record.value.filter(|_| unmatched_key.is_none()), ..record });
+                let has_key = unmatched_key.is_none_or(|key| has_decoded_key(decoded.as_deref(), key));
+                if has_key && unmatched_key.is_some() {
                     decoded = decode(record);
                 }
+                // If the match depends on JSON that a retry may provide, the scan stops before this
+                // record instead of passing over it.
                 let temporary = decoded.as_ref().and_then(|decoded| decoded.parts().find(|data| data.is_retriable));
                 if let Some(data) = temporary.filter(|_| query.matcher.is_some() || !has_key) {
                     return Ok(Self { undecided: data.error.clone(), ..chunk });

@@ -145,6 +145,7 @@ impl<'a, T> Parser<'a, T> {
         Ok(path)
     }
 
+    /// Reads an operator. In `~<`, the `<` begins the value, as in `body ~<div>`.
     fn operator(&mut self) -> Result<JsonOperator, String> {
         let length = match self.rest.starts_with("~<") {
             true => 1,

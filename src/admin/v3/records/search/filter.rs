@@ -225,6 +225,7 @@ impl Comparison {
                 return compare_numbers(&content, &self.text);
             }
             let order = str::cmp(&content, &self.text);
+            // Booleans, null, objects and arrays can be equal, but have no order.
             (is_string || order.is_eq()).then_some(order)
         };
         Some(match self.operator {

@@ -44,6 +44,7 @@ struct Progress {
 impl Reader {
     fn has_passed(&self, record: &FoundRecord) -> Option<bool> {
         match self.partitions.get(&record.partition_id).filter(|progress| record.offset < progress.next) {
+            // Between `first_unfinished` and `next`, it is unknown which records are finished.
             Some(progress) => progress.first_unfinished.filter(|at| record.offset <= *at).map(|at| record.offset < at),
             None => Some(false),
         }

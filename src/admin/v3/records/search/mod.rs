@@ -317,6 +317,7 @@ async fn read_page(
                 deleted_offsets = deleted_offsets.saturating_add(unread.skip_deleted(log.start));
                 logs.push((partition, log));
             }
+            // A partition that has been read to its end does not need its leader.
             Err(_) if !is_tail && cursor.partitions.get(&partition).is_some_and(|unread| unread.count() == 0) => {}
             Err(error) => {
                 errors.insert(partition, Problem::from(error));

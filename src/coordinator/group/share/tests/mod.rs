@@ -1,4 +1,4 @@
-//! Tests of share groups on one shard.
+//! Tests of share groups on one shard (the state machine of a `__consumer_offsets` partition).
 
 mod assignment;
 mod formats;
