@@ -134,13 +134,13 @@ impl QuorumTransport for Wire {
             let lost = |from, to| self.network.cut.lock().contains(&(from, to));
             let is_dropped =
                 |request| self.network.drops.lock().as_ref().is_some_and(|drops| drops(self.from.0, to.0, request));
-            if lost(self.from, to) || asks.as_ref().is_ok_and(is_dropped) {
+            if lost(self.from, to) || decoded.as_ref().is_ok_and(is_dropped) {
                 std::future::pending::<()>().await; // packets are dropped silently
             }
             self.network.check_frame(to, &request)?;
             let voter = self.network.running.lock().get(&to).cloned();
             let voter = voter.ok_or_else(|| TransportError::Unreachable("connection refused".into()))?;
-            let reply = if asks == Ok(Request::Features) && self.network.outdated.lock().contains(&to) {
+            let reply = if decoded == Ok(Request::Features) && self.network.outdated.lock().contains(&to) {
                 Reply::Features(crate::image::first_release_features().into_iter().collect()).seal()
             } else {
                 voter.handle(request).await

@@ -12,8 +12,7 @@
 //! 2. Fenced brokers count only if no other node enforces ACLs. So stopping a broker undoes its
 //!    wrong `super.users`, and stopping all enforcing brokers opens nothing.
 //! 3. The result is a new authorizer when ACLs for user groups begin to apply (`metadata.version`
-//! 8), so that no cached decision
-//!    outlives that change.
+//!    8), so that no cached decision outlives that change.
 
 use super::denials::Denials;
 use super::policy::Policy;
