@@ -202,7 +202,7 @@ impl<'a> Planner<'a> {
             let resource = ConfigResource::topic(name);
             let (created, base) = (Mark::with_id(Kind::Topic, live.id), Mark::with_id(Kind::TopicConfig, live.id));
             let is_named = declared.topics.contains_key(name) || declared.unmanaged.contains(name);
-            // An earlier run has created the topic, but has not recorded its id.
+            // A previous apply has created the topic, but has not recorded its id.
             if is_named && self.ownership.has(Mark::named(Kind::NewTopic, name)) {
                 self.ownership.insert(created);
                 let configs = self.configs_of(&resource).keys();

@@ -40,7 +40,7 @@ pub async fn run(tiering: &Tiering) {
 }
 
 /// Whether the state is a failure. A bucket that is read-only on purpose is none: during a trial
-/// restore, or after this cluster has given up its ownership.
+/// restore, or after this cluster has released its ownership.
 fn has_failed(state: BucketState) -> bool {
     matches!(state, BucketState::Foreign | BucketState::Denied | BucketState::Unavailable)
 }

@@ -146,7 +146,7 @@ impl Clients {
         let mut open = Vec::from_iter(self.table.lock().open.values().cloned());
         open.retain(|connection| {
             let identity = &connection.state.lock().identity;
-            // Evidence: a completed login. The name alone is not enough, because anyone can claim it.
+            // Evidence: a completed login. The name alone is not enough: anyone can claim it.
             identity.is_logged_in
                 && *identity.user == *request.user
                 && request.client_id.as_deref().is_none_or(|id| *identity.client_id == *id)

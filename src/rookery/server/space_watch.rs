@@ -196,7 +196,7 @@ impl SpaceWatch {
 
     fn measure_with(&self, gauge: &mut SpaceGauge) -> bool {
         let unflushed = self.store.get().map_or(0, |store| store.unflushed_bytes());
-        // Space that is free now but spoken for: by unflushed writes, and by a missing reserve.
+        // Space that is free now but needed: by unflushed writes, and by a missing reserve.
         let owed = unflushed.saturating_add(self.reserve.owed());
         let space = match FileSystemSpace::of(&self.path) {
             Ok(space) => space,

@@ -102,7 +102,7 @@ impl Block {
             let used = || rows.iter().map(|row| row[field]).filter(|value| *value != 0);
             let below = used().min().map_or(0, |min| min - 1);
             let span = (used().max().unwrap_or(0) - below).max(span_min);
-            // Leave room for four times the span, and centre the values in that range.
+            // Allocate four times the span, and centre the values in that range.
             let width = (u64::BITS - span.saturating_mul(4).leading_zeros()).div_ceil(8) as u8;
             bases[field] = if width == 8 { 0 } else { below.saturating_sub((largest(width) - span) / 2) };
             starts[field + 1] = starts[field] + width;

@@ -1,7 +1,7 @@
 //! What fixtures hold from `metadata.version` 7 on: logouts, the node's policy and the owners of
 //! dead letters. Each is in the metadata snapshot and in the log after it.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use super::security::{PASSWORD, USERS, opened};
 use crate::harness::Cluster;

@@ -1,6 +1,6 @@
 //! What every data fixture holds. The committed fixtures depend on these values: only add to them.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use crate::harness::{Cluster, call};
 use crate::released::{fixtures, metadata_version};

@@ -1,6 +1,6 @@
 //! What fixtures hold from `metadata.version` 6 on: the leader epochs of deleted topics.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use crate::harness::{Cluster, metadata};
 use crate::released::command;

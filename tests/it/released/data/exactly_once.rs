@@ -1,6 +1,6 @@
 //! What fixtures hold from `metadata.version` 3 on: transactions, a compacted log and new groups.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use crate::harness::Cluster;
 use crate::raw_clients::{Producer, join_consumer_group, join_streams_group};

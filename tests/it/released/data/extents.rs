@@ -1,7 +1,7 @@
 //! What fixtures hold from `metadata.version` 7 on: small batches that were sorted into extents,
 //! each of which holds consecutive batches of one partition.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use super::contents::{SETTINGS, timestamp};
 use super::{extract, fetch, move_log_start};

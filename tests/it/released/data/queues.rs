@@ -1,6 +1,6 @@
 //! What fixtures hold from `metadata.version` 4 on: share groups with records in each stored state.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use crate::harness::{Cluster, expected};
 use crate::raw_clients::share::{ACCEPT, REJECT, RELEASE, ShareConsumer, configure_group};

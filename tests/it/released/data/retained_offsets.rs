@@ -1,7 +1,7 @@
 //! What fixtures hold from `metadata.version` 7 on: offsets with their own retention time, whose
 //! stored value ends with a topic id.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use super::contents::{TOPIC, group_offset};
 use crate::harness::{Cluster, call};

@@ -1,7 +1,7 @@
 //! What fixtures hold from `metadata.version` 5 on: users, ACLs, quotas, delegation tokens, the
 //! audit log and the balancer's state.
 //!
-//! A fixture is a stored data directory, written by an earlier build, that this one must open.
+//! A fixture is a data directory of a release, which every later release must open.
 
 use super::contents::SETTINGS;
 use super::{archives, extract};

@@ -331,7 +331,7 @@ impl DeliveryState {
     /// Whether the leader must stop adding records, before its writes would be refused.
     pub fn is_nearly_full(&self, image: &MetadataImage, partition: TopicIdPartition) -> bool {
         let encoded_bytes = self.partitions.get(&partition).map_or(0, |stored| stored.pages.totals().encoded_bytes);
-        // The margins leave room for the writes that finish the records already taken.
+        // The margins leave space for the writes that finish the records already taken.
         self.event_bytes(image) >= DELIVERY_BYTES_MAX / 5 * 4 || encoded_bytes >= LOAD_BYTES_MAX / 4 * 3
     }
 
