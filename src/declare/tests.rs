@@ -1,4 +1,7 @@
 //! Tests the parsing of `rookery apply` files. `tests/it/declare.rs` applies them to clusters.
+//!
+//! Also tests how changes are split into batches, and the *marks* (`marks.rs`): the hashes by which
+//! a cluster records which resources an *owner*, a named set of files, has applied.
 
 use crate::admin::batches;
 use crate::marks::{ConfigKey, Kind, Mark};
@@ -266,6 +269,7 @@ fn a_directory_is_read_without_its_hidden_and_other_files() {
     assert_eq!(Vec::from_iter(reader.finish().unwrap().topics.into_keys()), ["a"]);
 }
 
+/// Each item is its own weight, and a batch may weigh 5 in all. A heavier item is alone.
 #[test]
 fn batches_stay_within_their_weight() {
     assert_eq!(batches(&[2, 3, 9, 1, 4, 1], 5, |item| *item), [&[2, 3][..], &[9], &[1, 4], &[1]]);
@@ -276,6 +280,8 @@ fn batches_stay_within_their_weight() {
 fn marks_do_not_change() {
     let marks = [Mark::named(Kind::User, "a"), Mark::named(Kind::GroupConfig, "a").config(ConfigKey::of("b"))];
     assert_eq!(format!("{marks:?}"), "[Mark(8336610399835635423), Mark(6914539486589011381)]");
+    // A queue that its owner declares but did not create, and a file's entry that a broker's start
+    // has since replaced or removed.
     let later = [Mark::named(Kind::Queue, "a").adopted(), Mark::entry("a", "b", "c").with_kind(Kind::Past)];
     assert_eq!(format!("{later:?}"), "[Mark(14101217922869870299), Mark(15260963631151090436)]");
 }

@@ -58,20 +58,36 @@ impl TestDisk for MemoryDisk {
     }
 }
 
+/// A batch that a client sends to the leader.
+#[derive(Debug, Clone)]
+pub struct LeaderBatch {
+    records: i32,
+    producer: Option<i64>,
+    payload_bytes: usize,
+    /// Relative to the wall clock.
+    timestamp_delta_ms: i64,
+}
+
+impl LeaderBatch {
+    const ONE_RECORD: Self = Self { records: 1, producer: None, payload_bytes: 10, timestamp_delta_ms: 0 };
+}
+
+/// A fraction is a position in the local log: 0 is its start, and 1 its end. `StepDown` ends the
+/// leadership, and may also empty the log and start it at a later offset.
 #[derive(Debug, Clone)]
 pub enum Op {
-    Lead { new_epoch: bool, batches: Vec<(i32, Option<i64>, usize, i64)> },
+    Lead { new_epoch: bool, batches: Vec<LeaderBatch> },
     Follow { gap: i64, new_epoch: bool, records: i32, producer: Option<i64> },
     Commit(usize),
-    Truncate(f64),
-    AdvanceStart(f64),
+    Truncate { fraction: f64 },
+    AdvanceStart { fraction: f64 },
     Retain { keep_bytes: i64 },
     Wait { ms: i64 },
     Expire { retention_ms: i64 },
-    Checkpoint(f64),
+    Checkpoint { fraction: f64 },
     SetClass(LogClass),
-    Restart { fully: bool },
-    Crash(usize),
+    StepDown { truncates_fully: bool },
+    Crash { kept_writes: usize },
     Transaction(transactions::TransactionOp),
     Tiering(tiering::TieringOp),
 }
@@ -82,21 +98,28 @@ pub fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
 
 fn op() -> impl Strategy<Value = Op> {
     let producer = prop_oneof![2 => Just(None), 3 => (0..3i64).prop_map(Some)];
-    let batch = (1..5i32, producer.clone(), prop_oneof![10..200usize, 20_000..70_000usize], -20_000..1000i64);
+    let batch = (1..5i32, producer.clone(), prop_oneof![10..200usize, 20_000..70_000usize], -20_000..1000i64).prop_map(
+        |(records, producer, payload_bytes, timestamp_delta_ms)| LeaderBatch {
+            records,
+            producer,
+            payload_bytes,
+            timestamp_delta_ms,
+        },
+    );
     prop_oneof![
         6 => (any::<bool>(), prop::collection::vec(batch, 1..4)).prop_map(|(new_epoch, batches)| Op::Lead { new_epoch, batches }),
         3 => (0..3i64, any::<bool>(), 1..4i32, producer)
             .prop_map(|(gap, new_epoch, records, producer)| Op::Follow { gap, new_epoch, records, producer }),
         4 => (1..6usize).prop_map(Op::Commit),
-        2 => (0.3..1.0f64).prop_map(Op::Truncate),
-        1 => (0.0..1.0f64).prop_map(Op::AdvanceStart),
+        2 => (0.3..1.0f64).prop_map(|fraction| Op::Truncate { fraction }),
+        1 => (0.0..1.0f64).prop_map(|fraction| Op::AdvanceStart { fraction }),
         1 => (0..300_000i64).prop_map(|keep_bytes| Op::Retain { keep_bytes }),
         3 => (0..6000i64).prop_map(|ms| Op::Wait { ms }),
         3 => (0..8000i64).prop_map(|retention_ms| Op::Expire { retention_ms }),
-        2 => (0.0..1.0f64).prop_map(Op::Checkpoint),
+        2 => (0.0..1.0f64).prop_map(|fraction| Op::Checkpoint { fraction }),
         1 => prop::sample::select(LogClass::ALL[..3].to_vec()).prop_map(Op::SetClass),
-        1 => any::<bool>().prop_map(|fully| Op::Restart { fully }),
-        2 => (0..6usize).prop_map(Op::Crash),
+        1 => any::<bool>().prop_map(|truncates_fully| Op::StepDown { truncates_fully }),
+        2 => (0..6usize).prop_map(|kept_writes| Op::Crash { kept_writes }),
     ]
 }
 
@@ -111,14 +134,14 @@ struct Model {
 }
 
 impl Model {
-    fn held(&self) -> impl Iterator<Item = &(RecordBatchHeader, Bytes)> {
+    fn local_batches(&self) -> impl Iterator<Item = &(RecordBatchHeader, Bytes)> {
         self.batches.iter().filter(|(h, _)| h.last_offset() >= self.local_start)
     }
-    fn offset_at(&self, part: f64) -> i64 {
-        self.local_start + ((self.log_end - self.local_start) as f64 * part) as i64
+    fn offset_at(&self, fraction: f64) -> i64 {
+        self.local_start + ((self.log_end - self.local_start) as f64 * fraction) as i64
     }
     fn truncate(&mut self, offset: i64) {
-        let spanning = self.held().find(|(h, _)| h.last_offset() >= offset).map(|(h, _)| h.base_offset);
+        let spanning = self.local_batches().find(|(h, _)| h.last_offset() >= offset).map(|(h, _)| h.base_offset);
         let end = spanning.map_or(offset, |base| base.clamp(self.local_start, offset));
         self.batches.retain(|(h, _)| h.last_offset() < end);
         self.log_end = end;
@@ -140,7 +163,7 @@ struct Run<'a> {
     queued: VecDeque<Model>,
     epoch: i32,
     partition: TopicIdPartition,
-    /// The wall clock. The timestamps in `Op::Lead` are relative to it.
+    /// The wall clock.
     now_ms: i64,
     opened_ms: i64,
     /// When the batch with this last offset was appended.
@@ -182,7 +205,7 @@ pub fn run(disk: &mut dyn TestDisk, ops: &[Op]) {
 
 impl Run<'_> {
     /// Runs `op`, which queues the log's write for the model's last change.
-    fn wrote(&mut self, op: impl FnOnce(&Arc<PartitionLog>)) {
+    fn queue_write(&mut self, op: impl FnOnce(&Arc<PartitionLog>)) {
         let before = self.disk.queued();
         op(&self.log);
         match self.disk.queued().saturating_sub(before) {
@@ -192,7 +215,7 @@ impl Run<'_> {
     }
 
     fn step(&mut self, op: &Op) {
-        if matches!(op, Op::Follow { .. } | Op::Truncate(_) | Op::Restart { .. } | Op::Crash(_)) {
+        if matches!(op, Op::Follow { .. } | Op::Truncate { .. } | Op::StepDown { .. } | Op::Crash { .. }) {
             self.verifications.is_leader = false;
         }
         match op {
@@ -206,29 +229,29 @@ impl Run<'_> {
                     self.durable = self.queued.pop_front().expect("not empty");
                 }
             }
-            Op::Truncate(part) => {
-                let offset = self.model.offset_at(*part);
+            Op::Truncate { fraction } => {
+                let offset = self.model.offset_at(*fraction);
                 if offset < self.model.log_end {
                     self.model.truncate(offset);
                     let end = self.model.log_end;
-                    self.wrote(|log| assert_eq!(log.truncate_to(offset, log.end(), 0).unwrap(), end));
+                    self.queue_write(|log| assert_eq!(log.truncate_to(offset, log.end(), 0).unwrap(), end));
                 }
             }
-            Op::AdvanceStart(part) => self.advance(self.model.offset_at(*part)),
+            Op::AdvanceStart { fraction } => self.advance(self.model.offset_at(*fraction)),
             Op::Retain { keep_bytes } => {
                 let synced = self.log.offsets().synced_end;
                 if let Some(start) = self.log.retention_candidate(0, -1, *keep_bytes, synced).unwrap() {
                     assert!(start > self.model.local_start && start <= synced);
                     let left: usize =
-                        self.model.held().filter(|(h, _)| h.base_offset >= start).map(|(h, _)| h.size()).sum();
+                        self.model.local_batches().filter(|(h, _)| h.base_offset >= start).map(|(h, _)| h.size()).sum();
                     assert!(left as i64 >= *keep_bytes, "{left} bytes left of {keep_bytes} to keep");
                     self.advance(start);
                 }
             }
             Op::Wait { ms } => self.now_ms += ms,
             Op::Expire { retention_ms } => self.expire(*retention_ms),
-            Op::Checkpoint(part) => {
-                let high_watermark = self.model.offset_at(*part).min(self.log.offsets().synced_end);
+            Op::Checkpoint { fraction } => {
+                let high_watermark = self.model.offset_at(*fraction).min(self.log.offsets().synced_end);
                 let before = self.disk.queued();
                 self.log.checkpoint(high_watermark).unwrap();
                 for model in [&mut self.model, &mut self.durable] {
@@ -245,8 +268,8 @@ impl Run<'_> {
                     self.queued.push_back(self.model.clone());
                 }
             }
-            Op::Restart { fully } => {
-                if *fully {
+            Op::StepDown { truncates_fully } => {
+                if *truncates_fully {
                     let start = self.model.log_end + 7;
                     self.model = Model {
                         batches: Vec::new(),
@@ -255,12 +278,12 @@ impl Run<'_> {
                         log_end: start,
                         checkpointed: start,
                     };
-                    self.wrote(|log| log.truncate_fully_and_start_at(start, log.end()).unwrap());
+                    self.queue_write(|log| log.truncate_fully_and_start_at(start, log.end()).unwrap());
                 }
             }
-            Op::Crash(kept) => {
-                self.disk.crash(&self.log, *kept);
-                let kept = kept.min(&self.queued.len()).checked_sub(1).map(|last| self.queued[last].clone());
+            Op::Crash { kept_writes } => {
+                self.disk.crash(&self.log, *kept_writes);
+                let kept = kept_writes.min(&self.queued.len()).checked_sub(1).map(|last| self.queued[last].clone());
                 self.model = kept.unwrap_or_else(|| self.durable.clone());
                 self.durable = self.model.clone();
                 self.queued.clear();
@@ -275,19 +298,19 @@ impl Run<'_> {
         }
     }
 
-    fn lead(&mut self, new_epoch: bool, batches: &[(i32, Option<i64>, usize, i64)]) {
+    fn lead(&mut self, new_epoch: bool, batches: &[LeaderBatch]) {
         self.epoch += i32::from(new_epoch);
         if new_epoch {
             self.log.assign_leader_epoch(LeaderEpoch(self.epoch)).unwrap();
         }
         let mut producers = self.model.producers();
         let mut records = BytesMut::new();
-        for (count, producer, size, timestamp) in batches {
+        for LeaderBatch { records: count, producer, payload_bytes, timestamp_delta_ms } in batches {
             let known = producer.and_then(|id| producers.producers().get(&id).cloned());
             let sequence = known.and_then(|e| e.batches.back().copied()).map_or(0, |b| b.last_sequence + 1);
             let producer = producer.map(|id| (id, 0, sequence));
-            let payload = vec![b'x'; *size];
-            let timestamp = self.now_ms + timestamp;
+            let payload = vec![b'x'; *payload_bytes];
+            let timestamp = self.now_ms + timestamp_delta_ms;
             let sent = TestBatch { records: *count, producer, payload, timestamp, ..TestBatch::default() }.build();
             records.extend_from_slice(&sent);
             let base_offset = self.model.log_end;
@@ -305,7 +328,7 @@ impl Run<'_> {
             now_ms: self.now_ms,
         };
         let end = self.model.log_end;
-        self.wrote(|log| {
+        self.queue_write(|log| {
             let info = log.append_as_leader(records.clone().freeze(), options).unwrap();
             assert!(!info.duplicate);
             assert_eq!(info.last_offset, end - 1);
@@ -329,16 +352,18 @@ impl Run<'_> {
         self.model.batches.push((header, batch.clone()));
         let now_ms = self.now_ms;
         self.appended_ms.insert(header.last_offset(), now_ms);
-        self.wrote(|log| assert_eq!(log.append_as_follower(batch, log.end(), now_ms), Ok(log.end())));
+        self.queue_write(|log| assert_eq!(log.append_as_follower(batch, log.end(), now_ms), Ok(log.end())));
     }
 
     /// Retention by time deletes nothing too early, and leaves no first batch that is overdue.
     fn expire(&mut self, retention_ms: i64) {
+        /// The log rounds arrival times up, by less than this at the ages that `Op::Expire` draws.
+        const ARRIVAL_ROUNDING_MS: i64 = 2000;
         let oldest_kept = self.now_ms - retention_ms;
         let synced = self.log.offsets().synced_end;
         while let Some(start) = self.log.retention_candidate(self.now_ms, retention_ms, -1, synced).unwrap() {
             assert!(start > self.model.local_start && start <= synced);
-            for (header, _) in self.model.held().filter(|(h, _)| h.base_offset < start) {
+            for (header, _) in self.model.local_batches().filter(|(h, _)| h.base_offset < start) {
                 assert!(
                     header.last_offset() < start && header.max_timestamp < oldest_kept,
                     "{header:?} has not expired"
@@ -347,10 +372,14 @@ impl Run<'_> {
             }
             self.advance(start);
         }
-        let first = self.model.held().next().filter(|(h, _)| h.last_offset() < synced);
+        let first = self.model.local_batches().next().filter(|(h, _)| h.last_offset() < synced);
         if let Some((header, _)) = first {
             let arrived_ms = self.appended_ms[&header.last_offset()].max(self.opened_ms);
-            let is_overdue = header.max_timestamp < oldest_kept - retention_ms / 10 && arrived_ms <= oldest_kept - 2000;
+            // The log deletes single batches only once the first is overdue by a tenth of the
+            // retention time.
+            let grace_ms = retention_ms / 10;
+            let is_overdue =
+                header.max_timestamp < oldest_kept - grace_ms && arrived_ms <= oldest_kept - ARRIVAL_ROUNDING_MS;
             assert!(!is_overdue || self.log.class() == LogClass::Compacted, "{header:?} is still there");
         }
     }
@@ -359,7 +388,7 @@ impl Run<'_> {
         if start > self.model.log_start {
             self.model.log_start = start;
             self.model.local_start = self.model.local_start.max(start);
-            self.wrote(|log| _ = log.advance_log_start(start, Default::default()).unwrap());
+            self.queue_write(|log| _ = log.advance_log_start(start, Default::default()).unwrap());
         }
     }
 
@@ -386,12 +415,12 @@ impl Run<'_> {
             at = part.next_offset;
             read.extend(part.batches);
         }
-        let held: Vec<Bytes> = self.model.held().map(|(_, bytes)| bytes.clone()).collect();
-        assert!(read == held, "after {op:?}: read {} batches, the model holds {}", read.len(), held.len());
+        let local: Vec<Bytes> = self.model.local_batches().map(|(_, bytes)| bytes.clone()).collect();
+        assert!(read == local, "after {op:?}: read {} batches, the model holds {}", read.len(), local.len());
     }
 
     fn check_append_times(&self, op: &Op) {
-        for (header, _) in self.model.held() {
+        for (header, _) in self.model.local_batches() {
             let interval = self.log.appended_ms(header.last_offset(), self.now_ms);
             let appended_ms = self.appended_ms[&header.last_offset()];
             // A crash may undo a truncation, and the model then has the time of the replacement.
@@ -402,7 +431,7 @@ impl Run<'_> {
 
     fn check_epochs(&self) {
         let mut ends: Vec<(i32, i64)> = Vec::new();
-        for (header, _) in self.model.held() {
+        for (header, _) in self.model.local_batches() {
             match ends.last_mut() {
                 Some((epoch, end)) if *epoch != header.partition_leader_epoch => {
                     *end = header.base_offset;
@@ -453,14 +482,14 @@ proptest! {
 #[test]
 fn an_emptied_log_keeps_its_leader_epoch_when_it_continues_after_a_gap() {
     let ops = [
-        Op::Lead { new_epoch: false, batches: vec![(1, None, 10, 0)] },
+        Op::Lead { new_epoch: false, batches: vec![LeaderBatch::ONE_RECORD] },
         Op::Wait { ms: 5400 },
         Op::Commit(1),
         Op::Expire { retention_ms: 0 },
         Op::Commit(1),
-        Op::Checkpoint(0.0),
+        Op::Checkpoint { fraction: 0.0 },
         Op::Follow { gap: 1, new_epoch: false, records: 1, producer: None },
-        Op::Crash(2),
+        Op::Crash { kept_writes: 2 },
     ];
     let clock = Arc::new(|| Duration::ZERO);
     run(&mut MemoryDisk(MemoryStore::new(DirectoryId::random(), ClusterId::random(), clock)), &ops);

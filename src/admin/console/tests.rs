@@ -74,6 +74,7 @@ async fn a_connection_without_a_login_is_reused_until_its_deadline_nears() {
     tokio::time::advance(LOGIN_TIME * 3 / 4).await;
     assert!(is_closed().await);
     assert!(!connection.admitted.is_cancelled(), "a public file is not a login");
+    // A login cancels this token, which lifts the deadline.
     connection.admitted.cancel();
     assert!(!is_closed().await);
 }

@@ -170,9 +170,9 @@ fn a_topic_that_needs_every_replica_gets_more_replicas_or_a_lower_min_isr() {
 fn many_topics_are_counted_and_repaired_with_one_command() {
     let mut scenario = Scenario::with_brokers(3);
     (0..12).for_each(|n| scenario.create(&format!("t{n:02}"), &[1]));
-    let found = check(&scenario.scene(&[]), "replication");
-    assert!(found.found.ends_with("t09 and 2 more") && found.topics.len() == 12, "{found:?}");
-    assert_eq!(found.repair.unwrap(), "`rookery reassign replication-factor 3`");
+    let replication = check(&scenario.scene(&[]), "replication");
+    assert!(replication.found.ends_with("t09 and 2 more") && replication.topics.len() == 12, "{replication:?}");
+    assert_eq!(replication.repair.unwrap(), "`rookery reassign replication-factor 3`");
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! The coordinator runtime's batching, calls, effects and metadata, with a shard that only records
 //! its events.
+//!
+//! A record is *dead* once its key has a newer one. In place of compaction, the runtime *rewrites*
+//! a prefix of the log: it appends the live records again and deletes the prefix (`live_keys.rs`).
 
 use super::*;
 use crate::batch::LogBatch;
@@ -150,9 +153,10 @@ async fn a_reload_cancels_running_effects() {
 async fn a_call_that_writes_nothing_needs_the_lease_and_waits_for_earlier_writes() {
     let (log, runtime) = start().await;
     let epoch = |access| runtime.call(0, access, |_, _, out| out.coordinator_epoch());
-    log.confirm(0, false);
+    let set_lease_valid = |is_valid| log.confirm(0, is_valid);
+    set_lease_valid(false);
     assert_eq!(epoch(WRITE).await, Err(CoordinatorError::NotCoordinator));
-    log.confirm(0, true);
+    set_lease_valid(true);
     log.hold_high_watermark(0, true);
     runtime.call(0, WRITE, |_, _, out| out.write(record(0, 1))).await.unwrap_err();
     assert_eq!(epoch(Access::Read).await, Ok(EPOCH.0));
@@ -174,6 +178,8 @@ async fn a_shard_gets_the_newest_image_before_the_next_request_and_after_a_load(
 
 #[tokio::test(start_paused = true)]
 async fn a_few_large_records_are_rewritten_only_if_most_of_their_bytes_are_dead() {
+    // With one key, seven of the eight records are dead. Recent ones go only while the dead records
+    // exceed 4 MiB, so offsets 0 to 3 go and three stay. With eight keys, none is dead.
     for (keys, log_start) in [(1, 4), (8, 0)] {
         let (log, runtime) = start().await;
         for index in 0..8 {

@@ -69,7 +69,8 @@ impl Task {
         let segment = self.log.segment_at(start).await?;
         let range_limit = shared.ranges.lock().range_limit();
         let whole_bytes = segment.index_range().end as usize;
-        // The index may be evicted between two ranges, and must not cost more than they do.
+        // A range is at least as large as the segment's index. The index may be evicted and loaded
+        // again for each range, which must not cost more than the range itself.
         let range_bytes = self.claim.range_bytes.min(range_limit).max(segment.index.bytes as usize).min(whole_bytes);
         let Some(memory) = self.reserve(range_bytes.min(RANGE_MIN), range_bytes).await? else { return Ok(None) };
         // Boxed, so that a task is small while it waits for memory.
@@ -85,7 +86,7 @@ impl Task {
 
     /// Reads the batches and the index of a small segment with one request.
     async fn load_whole(&self, segment: SegmentEntry, memory: MemoryReservation) -> Outcome {
-        let offsets = self.claim.start..self.extend(segment.end, memory.bytes());
+        let offsets = self.claim.start..self.publish_end_and_prefetch(segment.end, memory.bytes());
         let decode = move |data: Bytes| {
             let index = Index::decode(&segment, &data[segment.bytes as usize..])?;
             Chunk::verify(index.span(offsets, u64::MAX), &data, 0)
@@ -98,28 +99,31 @@ impl Task {
             let index = self.log.index(segment).await?;
             let max_bytes = memory.bytes().saturating_sub(RANGE_OVERHEAD) as u64;
             let span = index.span(self.claim.start..segment.end, max_bytes);
-            let end = self.extend(span.offsets.end, (span.bytes.end - span.bytes.start) as usize);
+            let end = self.publish_end_and_prefetch(span.offsets.end, (span.bytes.end - span.bytes.start) as usize);
             if end == span.offsets.end { span } else { index.span(self.claim.start..end, max_bytes) }
         };
         if self.claim.is_prefetch && self.claim.start == segment.start && segment.end < self.requested.end {
             tokio::spawn(self.log.clone().prefetch_index(segment.end, self.claim.range_bytes));
         }
-        let place = span.bytes.clone();
-        let bytes = (place.end - place.start) as usize + size_of_val(span.aborted.as_slice());
-        // Even a huge batch leaves memory for a gap before it, or the two would evict each other.
+        let byte_range = span.bytes.clone();
+        let bytes = (byte_range.end - byte_range.start) as usize + size_of_val(span.aborted.as_slice());
+        // Even a huge batch must not reserve the whole cache. A reader may also need a small range
+        // just before that batch, and the two ranges would keep evicting each other.
         let bytes = bytes.min(self.log.shared.memory.total().saturating_sub(2 * RANGE_MIN).max(RANGE_MIN));
         if !memory.try_grow_to(bytes + RANGE_OVERHEAD) {
+            // Releases the reservation first, because a download must wait without holding memory.
             memory.keep(0);
             let Some(larger) = self.reserve(bytes, bytes).await? else { return Ok(None) };
             memory = larger;
         }
         memory.keep(bytes + RANGE_OVERHEAD);
-        let position = place.start;
-        Ok(Some((self.fetch(segment, place, move |data| Chunk::verify(span, &data, position)).await?, memory)))
+        let position = byte_range.start;
+        Ok(Some((self.fetch(segment, byte_range, move |data| Chunk::verify(span, &data, position)).await?, memory)))
     }
 
-    /// Publishes the end of this range, at which the next download can begin.
-    fn extend(&self, end: i64, bytes: usize) -> i64 {
+    /// Publishes the end of this range, and prefetches the next one. Returns the end, which is
+    /// below `end` if another range begins earlier.
+    fn publish_end_and_prefetch(&self, end: i64, bytes: usize) -> i64 {
         let end = self.log.shared.ranges.lock().extend(&self.claim, end, bytes);
         self.log.prefetch(self.requested.clone());
         end
@@ -128,14 +132,14 @@ impl Task {
     async fn fetch(
         &self,
         segment: SegmentEntry,
-        place: Range<u64>,
+        byte_range: Range<u64>,
         decode: impl FnOnce(Bytes) -> Result<Chunk, String> + Send + 'static,
     ) -> Result<Chunk, RemoteError> {
         let shared = &self.log.shared;
         let key = segment.key(self.log.partition);
         let load = async move {
             // A missing or truncated object loses more than the first batch.
-            let data = shared.bucket.get_range(&key, place).await.inspect_err(|error| {
+            let data = shared.bucket.get_range(&key, byte_range).await.inspect_err(|error| {
                 shared.problems.record(&self.log, segment.id, self.claim.start..segment.end, Some(error));
             })?;
             let _permit = shared.verifications.acquire().await;

@@ -47,7 +47,7 @@ impl Run<'_> {
                 let start = self.model.offset_at(part);
                 if start > local_start {
                     self.model.local_start = start;
-                    self.wrote(|log| _ = log.advance_local_start(start, Default::default()).unwrap());
+                    self.queue_write(|log| _ = log.advance_local_start(start, Default::default()).unwrap());
                 }
             }
             TieringOp::DeleteRemote(part) => {
@@ -68,7 +68,7 @@ impl Run<'_> {
                     self.model.log_end = end;
                     self.model.checkpointed = end;
                     self.verifications.is_leader = false;
-                    self.wrote(|log| log.restart_at(log_start, &checkpoint, log.end()).unwrap());
+                    self.queue_write(|log| log.restart_at(log_start, &checkpoint, log.end()).unwrap());
                     assert_eq!(self.log.end(), checkpoint.end());
                 }
             }
@@ -77,12 +77,12 @@ impl Run<'_> {
 
     fn check_export(&self, range: &ExportedRange) {
         let end = range.offsets.end;
-        let held: Vec<_> =
-            self.model.held().filter(|(header, _)| range.offsets.contains(&header.last_offset())).collect();
-        assert!(held.iter().map(|(_, bytes)| bytes).eq(&range.batches), "the batches of {:?}", range.offsets);
+        let local: Vec<_> =
+            self.model.local_batches().filter(|(header, _)| range.offsets.contains(&header.last_offset())).collect();
+        assert!(local.iter().map(|(_, bytes)| bytes).eq(&range.batches), "the batches of {:?}", range.offsets);
         let kept = consume(&LogRead { batches: range.batches.clone(), ..LogRead::default() }, range.aborted.clone());
-        for transaction in transactions_of(self.model.held()) {
-            for (header, _) in held.iter().filter(|(header, _)| transaction.offsets.contains(&header.base_offset)) {
+        for transaction in transactions_of(self.model.local_batches()) {
+            for (header, _) in local.iter().filter(|(header, _)| transaction.offsets.contains(&header.base_offset)) {
                 assert_eq!(kept.contains(&header.base_offset), transaction.committed);
                 if transaction.marker_offset.expect("an exported transaction is decided") >= end {
                     assert!(range.checkpoint.producers.open_below(end).any(|id| id == header.producer_id));

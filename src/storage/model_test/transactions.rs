@@ -3,7 +3,7 @@
 //! The model derives every transaction from its batches alone. After each step it checks the last
 //! stable offset, and what a `read_committed` consumer keeps of the log.
 
-use super::{MemoryDisk, Op, Run, TestBatch, header_of, op, run, stamped};
+use super::{LeaderBatch, MemoryDisk, Op, Run, TestBatch, header_of, op, run, stamped};
 use crate::{
     AbortedTransaction, AppendError, AppendOrigin, CheckedAppendError, Durability, LeaderAppend, LocalPartitionId,
     LogDirectory, LogRead, MarkerRules, MemoryStore, ReadLimit, StorageError, TimestampType, TransactionCheck,
@@ -96,7 +96,7 @@ pub fn ops(count: usize) -> impl Strategy<Value = Vec<Op>> {
     // The model of idempotent producers knows no expiry.
     let other = op().prop_map(|mut op| {
         match &mut op {
-            Op::Lead { batches, .. } => batches.iter_mut().for_each(|batch| batch.1 = None),
+            Op::Lead { batches, .. } => batches.iter_mut().for_each(|batch| batch.producer = None),
             Op::Follow { producer, .. } => *producer = None,
             _ => {}
         }
@@ -212,7 +212,7 @@ impl Run<'_> {
 
     fn become_leader(&mut self) {
         if !std::mem::replace(&mut self.verifications.is_leader, true) {
-            self.lead(true, &[(1, None, 10, 0)]);
+            self.lead(true, &[LeaderBatch::ONE_RECORD]);
         }
     }
 
@@ -282,7 +282,7 @@ impl Run<'_> {
         self.model.log_end = header.next_offset();
         self.model.batches.push((header, stored.clone()));
         self.appended_ms.insert(header.last_offset(), self.now_ms);
-        self.wrote(|log| match source {
+        self.queue_write(|log| match source {
             Source::Leader => _ = log.append_as_follower(stored, log.end(), options.now_ms).unwrap(),
             _ => _ = log.append_checked(batch, options, check).unwrap(),
         });
@@ -296,7 +296,8 @@ impl Run<'_> {
     /// The base offsets of the committed batches below the last stable offset.
     fn committed(&self) -> Vec<i64> {
         let end = self.log.last_stable_offset(self.model.log_end);
-        let committed = transactions_of(self.model.held()).into_iter().filter(|transaction| transaction.committed);
+        let committed =
+            transactions_of(self.model.local_batches()).into_iter().filter(|transaction| transaction.committed);
         let offsets: BTreeSet<i64> = committed.flat_map(|transaction| transaction.offsets).collect();
         offsets.into_iter().filter(|offset| self.model.local_start.max(*offset) < end).collect()
     }
@@ -320,12 +321,12 @@ impl Run<'_> {
         assert_eq!(consumed, self.committed(), "read_committed after {op:?}");
 
         let index = self.log.aborted_transactions(self.model.local_start..i64::MAX).unwrap();
-        if matches!(op, Op::Crash(_)) {
+        if matches!(op, Op::Crash { .. }) {
             let stored = self.disk.store().aborted_transactions(LocalPartitionId(0), 0..i64::MAX, usize::MAX);
             assert_eq!(stored.unwrap(), index, "the store has entries outside the log");
         }
         for (position, entry) in index.iter().enumerate() {
-            let marker = self.model.held().find(|(header, _)| header.base_offset == entry.marker_offset);
+            let marker = self.model.local_batches().find(|(header, _)| header.base_offset == entry.marker_offset);
             let marker = marker.and_then(|(_, bytes)| TransactionMarker::parse(bytes));
             assert!(marker.is_some_and(|marker| !marker.committed), "{entry:?} has no marker after {op:?}");
             let mut later = index[position + 1..].iter();
@@ -336,7 +337,7 @@ impl Run<'_> {
     fn check_last_stable_offset(&self, op: &Op) {
         let model = &self.model;
         // The log may remember or forget what lies below its start.
-        let histories = [transactions_of(model.batches.iter()), transactions_of(model.held())];
+        let histories = [transactions_of(model.batches.iter()), transactions_of(model.local_batches())];
         for high_watermark in model.checkpointed.clamp(model.local_start, model.log_end)..=model.log_end {
             let [least, most] = histories.each_ref().map(|transactions| {
                 let unstable = transactions.iter().filter(|t| t.marker_offset.is_none_or(|at| at >= high_watermark));

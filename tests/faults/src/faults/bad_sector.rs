@@ -1,6 +1,6 @@
 //! An unreadable sector in a leader's journal. A library preloaded into every node fails the reads
-//! (`clients/sectors.c`). Seen by: the node counts the sector, and repairs a batch. The sector
-//! stays unreadable until then, and the node is not restarted.
+//! (`clients/sectors.c`). Evidence that the fault took effect: the node counts the sector, and
+//! repairs a batch. The sector stays unreadable until then, and the node is not restarted.
 
 use super::irreversible::{Ledger, NO_DAMAGE};
 use super::{Active, Kind, Need, Target, World, damage, shim};

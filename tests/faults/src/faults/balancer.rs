@@ -1,6 +1,6 @@
 //! An operator moves all replicas off a node, and the balancer, in mode `full` with short timings,
 //! spreads them again. With two replicas per partition, it also repairs what a second fault breaks.
-//! Seen by: the node has replicas again.
+//! Evidence that the fault took effect: the node has replicas again.
 
 use super::reassign::{movable_topics, move_to};
 use super::{Active, Kind, Need, Target, World, retry_on_nodes};

@@ -1,6 +1,7 @@
 //! The wall clock of one node is wrong: it jumps once, or back and forth. A library preloaded into
 //! every node (`clients/clock.c`) adds an offset, read from a file, to the time of day. The
-//! monotonic clock stays correct. Seen by: the library counts the wrong times it has returned.
+//! monotonic clock stays correct. Evidence that the fault took effect: the library counts the wrong
+//! times it has returned.
 
 use super::{Active, Kind, Need, Target, World, shim};
 use anyhow::Result;

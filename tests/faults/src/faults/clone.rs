@@ -1,6 +1,6 @@
 //! A snapshot of a node starts on another host while the original runs. It must never become ready.
-//! Seen by: it exits and names `--new-cluster`. A clone that advertises the original's address may
-//! instead keep running without being ready.
+//! Evidence that the fault took effect: it exits and names `--new-cluster`. A clone that advertises
+//! the original's address may instead keep running without being ready.
 
 use super::{Active, Kind, Need, Target, World, rollback};
 use crate::history::{Clock, Journal, Op, Time};

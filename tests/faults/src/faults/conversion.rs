@@ -4,8 +4,8 @@
 //! The fault writes a [filler](super::filler) and finalizes the upgrade, which is possible once in
 //! a run. Afterwards every node has to sort, which only a converted store does.
 //!
-//! Seen by: after the power loss, a journal has the commit that begins the conversion, but not the
-//! one that ends it.
+//! Evidence that the fault took effect: after the power loss, a journal has the commit that begins
+//! the conversion, but not the one that ends it.
 //!
 //! The stores are small, so the power fails before they have stored any progress.
 //!

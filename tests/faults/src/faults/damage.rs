@@ -1,5 +1,6 @@
 //! Damages the files on one node's disk: the node loses power, its files are edited, and it
-//! restarts. Seen by: the edit, and the node's own message where it must report the damage.
+//! restarts. Evidence that the fault took effect: the edit, and the node's own message where it
+//! must report the damage.
 //!
 //! | damage | what the node does |
 //! |---|---|

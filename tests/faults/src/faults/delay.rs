@@ -1,6 +1,7 @@
 //! Packets are delayed and possibly reordered. The node's link is detached from the bridge, and a
 //! pump (`clients/pump.py`) forwards each frame after a delay, which also works on kernels without
-//! netem. Seen by: the pump has forwarded frames, none faster than the minimum delay.
+//! netem. Evidence that the fault took effect: the pump has forwarded frames, none faster than the
+//! minimum delay.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::lab::{Lab, Port};

@@ -1,5 +1,5 @@
-//! Another file fills a node's disk and is then removed. Seen by: the node reports that its disk is
-//! nearly full or full. The node is not restarted.
+//! Another file fills a node's disk and is then removed. Evidence that the fault took effect: the
+//! node reports that its disk is nearly full or full. The node is not restarted.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::disks::Disk;

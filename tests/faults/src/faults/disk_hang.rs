@@ -1,5 +1,6 @@
-//! A disk hangs, with no errors and no progress: the node's file system is frozen. Seen by: threads
-//! of the node are in uninterruptible sleep in the kernel. The node is not restarted.
+//! A disk hangs, with no errors and no progress: the node's file system is frozen. Evidence that
+//! the fault took effect: threads of the node are in uninterruptible sleep in the kernel. The node
+//! is not restarted.
 
 use super::{Active, Kind, Need, Target, World};
 use anyhow::Result;

@@ -1,5 +1,6 @@
-//! A slow disk: the kernel's cgroup throttle limits a node's writes per second. Seen by: the test's
-//! own synced writes, made the way the node makes them, take as long as the limit implies.
+//! A slow disk: the kernel's cgroup throttle limits a node's writes per second. Evidence that the
+//! fault took effect: the test's own synced writes, made the way the node makes them, take as long
+//! as the limit implies.
 //!
 //! Needs cgroup v1 with `blkio`, or cgroup v2 where the root group already delegates `io`.
 //!

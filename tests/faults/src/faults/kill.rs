@@ -1,4 +1,5 @@
-//! SIGKILL, and a restart with the same data. Seen by: the process ended by signal 9.
+//! SIGKILL, and a restart with the same data. Evidence that the fault took effect: the process
+//! ended by signal 9.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;

@@ -4,7 +4,7 @@
 //! the second. So a disk that returns has to take replicas again. Each node leads both kinds, so
 //! the final reads cover both directories.
 //!
-//! Seen by: DescribeLogDirs shows the failed directory, or the moves.
+//! Evidence that the fault took effect: DescribeLogDirs shows the failed directory, or the moves.
 
 use super::operator::{ChangeDirection, alternate, retry_on_nodes};
 use super::{Active, Kind, Need, Target, World, kill, power, reassign, shim, wiped};

@@ -1,4 +1,5 @@
-//! Random packet loss. Seen by: the firewall rules have dropped packets.
+//! Random packet loss. Evidence that the fault took effect: the firewall rules have dropped
+//! packets.
 
 use super::partition::Cut;
 use super::{Kind, Need, Target, World};

@@ -1,5 +1,6 @@
-//! One voter loses its disk and another its metadata log, and an operator runs `rookery quorum
-//! recover` on the third. Seen by: the survivor is not ready.
+//! One voter loses its disk and another its metadata log, and an operator runs
+//! `rookery quorum recover` on the third. Evidence that the fault took effect: the survivor is not
+//! ready.
 //!
 //! The survivor is the active controller, and every partition keeps an in-sync replica. So nothing
 //! acknowledged may be lost.

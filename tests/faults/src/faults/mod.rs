@@ -1,9 +1,8 @@
 //! The faults, one file per family. Each fault can inject itself, heal itself, and confirm that it
 //! took effect.
 //!
-//! A fault changes the processes, network links, disks and files of a run's [`World`]. In each
-//! file's header, "Seen by" names the evidence that it took effect. A mixture is two faults at
-//! once, and the victim is the node that a fault hits.
+//! A fault changes the processes, network links, disks and files of a run's [`World`]. A mixture is
+//! two faults at once, and the victim is the node that a fault hits.
 //!
 //! This module does not decide when faults happen ([`schedule`](crate::schedule)) or judge what
 //! clients observe ([`checkers`](crate::checkers)).

@@ -1,5 +1,6 @@
 //! An operator repeatedly removes a node's replicas or its vote and restores them, regardless of
-//! other active faults. Seen by: the cluster has reported a change as complete.
+//! other active faults. Evidence that the fault took effect: the cluster has reported a change as
+//! complete.
 
 use super::{Active, World};
 use crate::history::{Clock, Journal, Op};

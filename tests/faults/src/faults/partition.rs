@@ -1,5 +1,5 @@
-//! Network partitions: firewall rules drop packets at the bridge. Seen by: the rules have dropped
-//! packets.
+//! Network partitions: firewall rules drop packets at the bridge. Evidence that the fault took
+//! effect: the rules have dropped packets.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::lab::{Loss, Port};

@@ -1,5 +1,6 @@
 //! SIGSTOP and SIGCONT: a process hangs and resumes as if no time had passed (the zombie leader).
-//! Seen by: the kernel reports process state T, and the node does not respond.
+//! Evidence that the fault took effect: the kernel reports process state T, and the node does not
+//! respond.
 
 use super::{Active, Kind, Need, Target, World};
 use anyhow::Result;

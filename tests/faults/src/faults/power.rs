@@ -1,7 +1,8 @@
 //! Power loss: a node's process ends and all its unsynced writes are lost. Each node has its own
 //! file system. When the process is killed, the file system is shut down without flushing its
-//! journal (`clients/power.py`), then unmounted and mounted again. Seen by: the processes ended
-//! with signal 9, and data written to each disk just before, without a sync, is gone.
+//! journal (`clients/power.py`), then unmounted and mounted again. Evidence that the fault took
+//! effect: the processes ended with signal 9, and data written to each disk just before, without a
+//! sync, is gone.
 //!
 //! The loop device's backing file keeps everything the file system sent to it, so a disk whose
 //! cache ignores syncs is not tested.

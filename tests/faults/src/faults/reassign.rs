@@ -1,6 +1,6 @@
 //! An [operator](super::operator) reassigns the replicas of all topics away from a node and back,
-//! so the node deletes its logs and copies everything again. Seen by: no partition has a replica on
-//! the node.
+//! so the node deletes its logs and copies everything again. Evidence that the fault took effect:
+//! no partition has a replica on the node.
 
 use super::operator::{ChangeDirection, alternate};
 use super::{Kind, Need, Target, World};

@@ -6,7 +6,8 @@
 //! newest segment is a file that was seen under an earlier number. The clients' records go into the
 //! same segment.
 //!
-//! Seen by: a [power loss](super::power), after which each disk has such a newest segment.
+//! Evidence that the fault took effect: a [power loss](super::power), after which each disk has
+//! such a newest segment.
 
 use super::filler::{self, Filler};
 use super::{Active, Kind, Need, Target, World, damage, power};

@@ -1,9 +1,10 @@
-//! A node returns with an earlier state of its data directory. Seen by: records were committed
-//! after the snapshot.
+//! A node returns with an earlier state of its data directory. Evidence that the fault took effect:
+//! records were committed after the snapshot.
 //!
 //! Each injection takes a snapshot, and restores either that one or the node's first of the run.
 //!
-//! Recovery faults are never combined with another, which could make a rollback undetectable.
+//! Rollbacks belong to the *recovery* faults ([`GROUP`]), which need all other nodes healthy. They
+//! are never combined with another fault, which could make a rollback undetectable.
 
 use super::{Active, Kind, Need, Target, World, wiped};
 use crate::cluster::Cluster;
@@ -29,7 +30,7 @@ struct RolledBack {
 
 /// A rollback while the other nodes run, and one while all nodes are down.
 pub fn kinds() -> Vec<Kind> {
-    let of = |name, about, target, with_outage| Kind {
+    let kind = |name, about, target, with_outage| Kind {
         name,
         group: GROUP,
         about,
@@ -37,9 +38,9 @@ pub fn kinds() -> Vec<Kind> {
         inject: Box::new(move |world: &mut World, _: &str| roll_back(world, target, with_outage)),
     };
     vec![
-        of("rollback-leader", "a leader returns from a snapshot of its directory", Target::Leader, false),
-        of("rollback-controller", "the active controller returns from a snapshot", Target::Controller, false),
-        of("rollback-outage", "kill -9 of all nodes; a leader returns first, from a snapshot", Target::Leader, true),
+        kind("rollback-leader", "a leader returns from a snapshot of its directory", Target::Leader, false),
+        kind("rollback-controller", "the active controller returns from a snapshot", Target::Controller, false),
+        kind("rollback-outage", "kill -9 of all nodes; a leader returns first, from a snapshot", Target::Leader, true),
     ]
 }
 
@@ -92,6 +93,7 @@ fn roll_back(world: &mut World, target: Target, with_outage: bool) -> Result<Box
     world.nodes.await_healthy(&world.stop)?;
     let newer_records = count_records(world)?.saturating_sub(records);
 
+    // An outage also stops every node that no other fault is using.
     let others = world.free().into_iter().filter(|id| with_outage && *id != node);
     let down: Vec<i32> = [node].into_iter().chain(others).collect();
     wiped::stop_together(world, &down)?;
@@ -121,7 +123,8 @@ impl Active for RolledBack {
     fn heal(self: Box<Self>, world: &mut World) -> Result<()> {
         for node in self.down {
             world.nodes.start(&world.lab, node)?;
-            // The rolled-back node gets a head start, well within the wait for the others.
+            // The rolled-back node starts first. The others follow soon, while the controller still
+            // waits for their replicas before it elects a leader.
             world.stop.sleep(Duration::from_millis(500))?;
         }
         Ok(())

@@ -1,5 +1,5 @@
 //! A rolling restart: SIGTERM to each node in turn, waiting for the cluster to be healthy in
-//! between. Seen by: each process exited with code 0.
+//! between. Evidence that the fault took effect: each process exited with code 0.
 
 use super::{Active, Kind, Need, World};
 use crate::cluster::Cluster;

@@ -5,8 +5,9 @@
 //! of the same retention class go into the same chunk. Afterwards the sort has to resume, and the
 //! filler is read back.
 //!
-//! Seen by: the sorter reports a backlog, and a large `*.moved` file grows just before the fault.
-//! A disk also has to be full before the node counts that chunk as sorted.
+//! Evidence that the fault took effect: the sorter reports a backlog, and a large `*.moved` file
+//! grows just before the fault. A disk also has to be full before the node counts that chunk as
+//! sorted.
 
 use super::filler::{self, Filler};
 use super::operator::retry_on_nodes;

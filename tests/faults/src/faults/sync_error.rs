@@ -1,6 +1,7 @@
 //! A disk that cannot sync: for a while, every fsync of a node fails with EIO and syncs nothing. A
 //! library preloaded into every node injects the error (`clients/sync.c`), because not every kernel
-//! has device-mapper. Seen by: the library counts the failed calls. The node is not restarted.
+//! has device-mapper. Evidence that the fault took effect: the library counts the failed calls. The
+//! node is not restarted.
 
 use super::{Active, Kind, Need, Target, World, shim};
 use anyhow::Result;

@@ -1,5 +1,6 @@
-//! The [bucket](crate::bucket) stops or hangs, or a node dies during an upload. Seen by: failed
-//! requests in the nodes' status, or an upload that waits in a socket of the paused server.
+//! The [bucket](crate::bucket) stops or hangs, or a node dies during an upload. Evidence that the
+//! fault took effect: failed requests in the nodes' status, or an upload that waits in a socket of
+//! the paused server.
 //!
 //! Every partition must grow during an outage, and a complete restore point must follow it.
 

@@ -1,6 +1,6 @@
 //! An [operator](super::operator) removes a node from the voters of the metadata quorum and adds it
-//! back (`rookery quorum remove`, `add`). Seen by: the active controller's voter list shows the
-//! change.
+//! back (`rookery quorum remove`, `add`). Evidence that the fault took effect: the active
+//! controller's voter list shows the change.
 
 use super::operator::{ChangeDirection, alternate};
 use super::{Kind, Need, Target, World};

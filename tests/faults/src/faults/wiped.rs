@@ -1,5 +1,5 @@
-//! A voter loses its disk, starts with an empty one, and regains its vote without an operator. Seen
-//! by: the node has a new directory id.
+//! A voter loses its disk, starts with an empty one, and regains its vote without an operator.
+//! Evidence that the fault took effect: the node has a new directory id.
 
 use super::{Active, Kind, Need, Target, World};
 use crate::cluster::Cluster;

@@ -1,4 +1,8 @@
-//! A client of the schema registry's REST API.
+//! One client of the [schema workload](super). It registers, deletes and reads schemas through the
+//! registry's REST API, and records the results in the history.
+//!
+//! It changes *shared* subjects, in which all clients register, and a subject of its *own*, in
+//! which it also deletes. A [`Number`] identifies a schema's text; it is not the registry's id.
 
 use super::{Event, Number, Registered};
 use crate::history::{Clock, Journal, Op, Time, WRITER_STEP};
@@ -16,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// Half of the reads are of this many newest versions, which a node is most likely to lack.
 const NEWEST: usize = 4;
 /// All clients move to a new shared subject after this many of their steps.
-const SHARED_SUBJECT_STEPS: Number = 100;
+const SHARED_SUBJECT_STEPS: u32 = 100;
 
 /// The acknowledged registrations, which all clients share.
 #[derive(Default)]
@@ -42,9 +46,10 @@ pub struct Client {
     journal: Journal,
     node: i32,
     shared: Shared,
-    steps: Number,
-    /// The number of its own subjects that it has abandoned.
-    abandoned: usize,
+    steps: u32,
+    /// It abandons its own subject after a failed request. That request may still take effect, and
+    /// could delete a later version that reuses the version number.
+    abandoned_subjects: usize,
 }
 
 /// The state in which a client leaves a new version of its own subject.
@@ -63,13 +68,14 @@ struct VersionBody {
 
 impl Client {
     pub fn new(journal: Journal, node: i32, shared: Shared) -> Self {
-        Self { journal, node, shared, steps: 0, abandoned: 0 }
+        Self { journal, node, shared, steps: 0, abandoned_subjects: 0 }
     }
 
     /// Makes one change and two reads. The history notes the requests that fail.
     pub fn step(&mut self) -> Result<()> {
         self.steps += 1;
-        let schema = Number::from(self.node) * WRITER_STEP + self.steps;
+        // Each client has its own range of `WRITER_STEP` numbers, so every step has a new schema.
+        let schema = Number::from(self.node) * WRITER_STEP + Number::from(self.steps);
         let changed = match self.steps % 4 {
             0 => self.change_own(schema, FinalState::PermanentlyDeleted),
             2 => self.change_own(schema, if rand::random() { FinalState::SoftDeleted } else { FinalState::Live }),
@@ -108,7 +114,7 @@ impl Client {
     }
 
     fn change_own(&mut self, schema: Number, final_state: FinalState) -> Result<()> {
-        let subject = format!("faults-own-{}-{}", self.node, self.abandoned);
+        let subject = format!("faults-own-{}-{}", self.node, self.abandoned_subjects);
         let result = self.register(self.node, &subject, schema).and_then(|registered| match final_state {
             FinalState::Live => Ok(()),
             FinalState::SoftDeleted => self.delete(&registered, false),
@@ -116,18 +122,18 @@ impl Client {
                 self.delete(&registered, false).and_then(|()| self.delete(&registered, true))
             }
         });
-        self.abandoned += usize::from(result.is_err());
+        self.abandoned_subjects += usize::from(result.is_err());
         result
     }
 
     fn register(&self, node: i32, subject: &str, schema: Number) -> Result<Registered> {
-        let since = Clock::now();
+        let sent_at = Clock::now();
         let registered = post(node, "/versions", subject, schema).and_then(|found| found.context("status 404"));
         let registered = registered.context("register")?;
         self.record(Event::Register { node, registered: registered.clone() })?;
         let mut acknowledged = self.shared.lock();
         let newest = acknowledged.newest.entry(node).or_default();
-        *newest = since.max(*newest);
+        *newest = sent_at.max(*newest);
         if !acknowledged.versions.contains(&registered) {
             acknowledged.versions.push(registered.clone());
         }
@@ -137,10 +143,10 @@ impl Client {
     fn delete(&self, registered: &Registered, is_permanent: bool) -> Result<()> {
         let Registered { schema, subject, version, .. } = registered;
         let path = format!("/subjects/{subject}/versions/{version}?permanent={is_permanent}");
-        let since = Clock::now();
+        let sent_at = Clock::now();
         let result = http::delete(nodes::admin(self.node), &path, TIMEOUT).and_then(body_if_found);
         let result = result.and_then(|found| found.context("status 404"));
-        self.record(Event::Delete { schema: *schema, since, is_permanent, is_confirmed: result.is_ok() })?;
+        self.record(Event::Delete { schema: *schema, since: sent_at, is_permanent, is_confirmed: result.is_ok() })?;
         result.map(drop).context("delete")
     }
 }
@@ -148,17 +154,17 @@ impl Client {
 /// Requests the schema of a version's id.
 pub fn fetch(node: i32, version: &Registered) -> Result<Event> {
     let id = version.id;
-    let since = Clock::now();
+    let sent_at = Clock::now();
     let response = http::get(nodes::admin(node), &format!("/schemas/ids/{id}"), TIMEOUT);
     let body = response.and_then(body_if_found).context("fetch")?;
-    Ok(Event::Fetch { node, since, id, found: body.map(|body| number_in(&body).unwrap_or(-1)) })
+    Ok(Event::Fetch { node, since: sent_at, id, found: body.map(|body| number_in(&body).unwrap_or(-1)) })
 }
 
 /// Looks a version's schema up in its subject.
 pub fn look_up(node: i32, version: &Registered) -> Result<Event> {
-    let since = Clock::now();
+    let sent_at = Clock::now();
     let found = post(node, "", &version.subject, version.schema).context("look up")?;
-    Ok(Event::Lookup { node, since, schema: version.schema, found })
+    Ok(Event::Lookup { node, since: sent_at, schema: version.schema, found })
 }
 
 fn random_node() -> i32 {
