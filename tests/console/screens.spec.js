@@ -113,18 +113,30 @@ async function createGroup(cluster, topic) {
   return group;
 }
 
+function scrollingNavigation(page) {
+  return page
+    .locator("nav")
+    .evaluateAll((all) =>
+      all
+        .filter((nav) => nav.scrollWidth > nav.clientWidth + 1 || nav.scrollHeight > nav.clientHeight + 1)
+        .map((nav) => nav.ariaLabel),
+    );
+}
+
 async function checkScreen(page) {
   await expect(page.getByRole("alert"), "no part failed to load").toHaveCount(0);
   expect.soft(await page.locator("marquee").count(), "markup in the data became elements").toBe(0);
   expect.soft(await mouseOnlyControls(page), "controls that the keyboard cannot reach").toEqual([]);
   expect.soft(await hiddenCells(page), "cells that hide something").toEqual([]);
   await expectAccessible(page);
+  expect.soft(await scrollingNavigation(page), "navigation that hides links").toEqual([]);
 
   const wide = page.viewportSize();
   await page.setViewportSize({ width: 390, height: 844 });
   await nextPaint(page);
   await expect.soft.poll(() => horizontalOverflow(page), "overflow at 390 px").toBe(0);
   expect.soft(await hiddenCells(page), "cells that hide something at 390 px").toEqual([]);
+  expect.soft(await scrollingNavigation(page), "navigation that hides links at 390 px").toEqual([]);
   await page.setViewportSize(wide);
 }
 
