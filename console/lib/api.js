@@ -119,7 +119,9 @@ async function send(method, route, options) {
   else if (!problem) apiEvents.dispatchEvent(new Event("suspect"));
   // The schema registry's errors have only `message`.
   const message = problem?.detail ?? problem?.message ?? `HTTP status ${response.status}`;
-  throw new ApiError(response.status, message, problem?.kafka_error);
+  // A leading name of a Kafka error only repeats the sentence that follows it.
+  const text = message.replace(/^[A-Z]+(_[A-Z]+)+: /, "");
+  throw new ApiError(response.status, text, problem?.kafka_error);
 }
 
 /**

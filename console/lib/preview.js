@@ -2,7 +2,8 @@
 
 import { api } from "./api.js";
 import * as format from "./format.js";
-import { html } from "./html.js";
+import { html, nothing } from "./html.js";
+import { withCode } from "./ui.js";
 
 /** @import { Schema } from "./api.js" */
 
@@ -23,14 +24,22 @@ export async function previewOf(change, { brief = false, signal } = {}) {
  */
 export async function checkedPreviewOf(change) {
   const preview = await previewOf(change);
-  if (preview.obstacles.length > 0) throw new Error(preview.obstacles.map(format.sentence).join(" "));
+  if (preview.obstacles.length > 0) throw new Error(preview.obstacles.map(fullSentence).join(" "));
   return preview;
 }
 
-/** @param {Schema<"ChangePreview">} preview */
+/**
+ * The content of a notice.
+ * @param {Schema<"ChangePreview">} preview
+ */
 export function consequences({ losses, warnings, details }) {
   return [
-    [...losses, ...warnings].map((text) => html`<div><strong>${format.sentence(text)}</strong></div>`),
-    details.map((text) => html`<div>${text}</div>`),
+    [...losses, ...warnings].map((text) => html`<p><strong>${withCode(fullSentence(text))}</strong></p>`),
+    details.length > 0 ? html`<ul>${details.map((text) => html`<li>${withCode(text)}</li>`)}</ul>` : nothing,
   ];
+}
+
+/** @param {string} text */
+function fullSentence(text) {
+  return format.sentence(text).replace(/\.?$/, ".");
 }

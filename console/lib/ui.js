@@ -2,7 +2,7 @@
 
 export { button, checkbox, copyButton, field, menu, searchBox, segmented, select } from "./ui/controls.js";
 export { confirmDestructive, dialog } from "./ui/dialog.js";
-export { badge, facts, meter, notice, pageHeader, panel, stats, status, tabs, time } from "./ui/display.js";
+export { badge, facts, meter, notice, pageHeader, panel, stats, status, tabs, time, withCode } from "./ui/display.js";
 export { icon } from "./ui/icons.js";
 export { empty, failure, loading, show } from "./ui/states.js";
 export { listState, table } from "./ui/table.js";

@@ -140,6 +140,7 @@ test.describe("on a private cluster", () => {
       await open("/brokers/3");
       await button(page, "Drain").click();
       await expect(page.locator(".toasts")).toContainText("orders-0");
+      await expect(page.locator(".toasts code")).toContainText("rookery reassign");
       await button(page, "Dismiss").last().click();
       await cluster.up(4);
       await expect.poll(() => perBroker(cluster, "fenced")).toEqual([false, false, false, false]);

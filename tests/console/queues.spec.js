@@ -66,7 +66,8 @@ test("a queue is created, purged, and deleted without its shared topic", async (
   await cluster.produce(queue, ["a", "b"]);
   await button(page, "More actions").click();
   await button(page, "Purge queue").click();
-  await expect(dialog).toContainText("2 unfinished records");
+  await expect(dialog.getByRole("paragraph")).toHaveText(/2 unfinished records.*\.$/);
+  await expect(dialog.getByRole("listitem")).toHaveText(/^dead letters stay/);
   await button(dialog, "Purge queue").click();
   await expect(page.getByText("2 records purged")).toBeVisible();
 

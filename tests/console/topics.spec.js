@@ -175,7 +175,7 @@ test("a protected topic is marked, and deleted only once that is lifted", async 
   await button(page, "Create topic").click();
   await dialog.getByLabel("Name").fill(topic);
   await button(dialog, "Create").click();
-  await expect(dialog.getByRole("alert")).toContainText("already exists");
+  await expect(dialog.getByRole("alert")).toHaveText(`Topic '${topic}' already exists.`);
   await button(dialog, "Cancel").click();
 
   await open(`/topics/${topic}`);

@@ -7,7 +7,7 @@
 import { html, nothing, onFrame, redraw, render } from "../html.js";
 import { reloadAll } from "../resource.js";
 import { button, field } from "./controls.js";
-import { notice } from "./display.js";
+import { notice, withCode } from "./display.js";
 import { messageOf, toast } from "./toast.js";
 
 /** @import { Content } from "../ui.js" */
@@ -32,7 +32,7 @@ export function readForm(form) {
  * @property {(form: Form) => unknown} [onSubmit] An error keeps it open. So does the result
  *   `false`, which begins the next step, such as the confirmation of a preview.
  * @property {() => boolean} [canSubmit]
- * @property {boolean} [danger]
+ * @property {boolean | (() => boolean)} [danger]
  * @property {boolean} [wide]
  * @property {boolean} [drawer] Opens it at the side of the window.
  * @property {AbortSignal} [signal] Closes it.
@@ -51,7 +51,8 @@ export async function dialog({ title, body, submit, onSubmit, canSubmit, danger,
   let pending;
   let isSubmitted = false;
   let problem = "";
-  let isGuarded = Boolean(danger);
+  const isDangerous = () => Boolean(typeof danger === "function" ? danger() : danger);
+  let isGuarded = isDangerous();
   let isEdited = false;
 
   /** @param {Form} form */
@@ -98,7 +99,7 @@ export async function dialog({ title, body, submit, onSubmit, canSubmit, danger,
   // The button is not `disabled`: that would swallow an Enter that comes before the next redraw.
   const footer = () => html`<footer>
     ${button({ label: "Cancel", onClick: close, disabled: Boolean(pending) })}
-    <button class="button primary ${danger ? "danger" : ""}" ?data-working=${pending}
+    <button class="button primary ${isDangerous() ? "danger" : ""}" ?data-working=${pending}
       aria-disabled=${Boolean(pending) || canSubmit?.() === false} @click=${ignoreDoubleClick}
       >${typeof submit === "function" ? submit() : submit}</button>
   </footer>`;
@@ -110,7 +111,7 @@ export async function dialog({ title, body, submit, onSubmit, canSubmit, danger,
         ${button({ label: "Close", icon: "close", kind: "quiet", iconOnly: true, onClick: close })}
       </header>
       <div class="dialog-body stack" tabindex="0">${body(lifetime.signal)}</div>
-      ${problem ? html`<div class="dialog-problem" role="alert">${notice("bad", problem)}</div>` : nothing}
+      ${problem ? html`<div class="dialog-problem" role="alert">${notice("bad", withCode(problem))}</div>` : nothing}
       ${submit ? footer() : nothing}
     </form>`;
     render(form, element);

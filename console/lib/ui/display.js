@@ -107,6 +107,14 @@ export function notice(tone, content) {
   return html`<div class="notice" data-tone=${tone}>${icon(TONE_ICONS[tone])}<div>${content}</div></div>`;
 }
 
+/**
+ * A message of the server, with its `quoted` names and commands as code.
+ * @param {string} text
+ */
+export function withCode(text) {
+  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+}
+
 /** @param {format.Instant} instant */
 export function time(instant) {
   return html`<span class="nowrap" title=${format.dateTime(instant)}>${format.ago(instant)}</span>`;

@@ -2,7 +2,7 @@
 
 import { sentence } from "../format.js";
 import { html, render } from "../html.js";
-import { notice } from "./display.js";
+import { notice, withCode } from "./display.js";
 import { icon } from "./icons.js";
 
 const VISIBLE_MS = 6000;
@@ -22,7 +22,7 @@ export function toast(text, tone = "ok") {
   const close = html`<button class="button quiet small square" aria-label="Dismiss" @click=${dismiss}>
     ${icon("close")}
   </button>`;
-  render([notice(tone, text), close], element);
+  render([notice(tone, withCode(text)), close], element);
   if (region.childElementCount >= TOASTS_MAX) region.firstElementChild?.remove();
   region.append(element);
   // Reopening raises it above a dialog.

@@ -24,11 +24,9 @@ export async function changeAccess({ access, title, action, effect, typeName, ap
   const preview = await checkedPreviewOf({ action: "alter_access", access });
   const locksOut = preview.losses.length > 0;
   if (!effect && !locksOut && preview.warnings.length === 0) return apply().then(() => true);
-  // The server marks a command with backticks.
-  const details = preview.details.map((text) => text.replaceAll("`", '"'));
   return confirmDestructive({
     title,
-    loses: html`<div class="stack">${effect && html`<div>${effect}</div>`}${consequences({ ...preview, details })}</div>`,
+    loses: html`${effect && html`<p>${effect}</p>`}${consequences(preview)}`,
     action,
     typeName: locksOut ? LOCKOUT_WORD : typeName,
     onConfirm: apply,

@@ -108,7 +108,8 @@ function deleteUser(user) {
   return changeAccess({
     access: { delete_users: [user] },
     title: `Delete ${user}?`,
-    effect: `${user} can no longer log in with a password. Its ACLs, its quotas and its groups that a Deny names stay, and apply to a later user of the same name.`,
+    effect: `${user} loses its password, sessions, delegation tokens and groups. It stays in any group that has a
+      Deny ACL. Its ACLs and quotas stay too, and apply to a later user of the same name.`,
     action: "Delete user",
     typeName: user,
     async apply() {

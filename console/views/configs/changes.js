@@ -95,7 +95,7 @@ async function change(store, name, value) {
   if (preview.losses.length === 0 && preview.warnings.length === 0) return apply();
   return confirmDestructive({
     title: "This change can lose data",
-    loses: [consequences(preview), html`<div>This applies to ${store.label}.</div>`],
+    loses: [consequences(preview), html`<p>This applies to ${store.label}.</p>`],
     action: `Change ${name}`,
     onConfirm: apply,
   });

@@ -2,6 +2,7 @@
 
 import * as format from "../../lib/format.js";
 import { html, nothing } from "../../lib/html.js";
+import { withCode } from "../../lib/ui.js";
 
 /** @typedef {import("../../lib/api.js").Schema<"ConfigData">} ConfigData */
 
@@ -25,6 +26,5 @@ export function valueText({ value, meaning, is_sensitive }) {
  * @param {ConfigData} config
  */
 export function documentation(config) {
-  const parts = format.sentence(config.documentation ?? "").split("`");
-  return parts.map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+  return withCode(format.sentence(config.documentation ?? ""));
 }

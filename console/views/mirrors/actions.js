@@ -124,7 +124,7 @@ async function failOver(mirror) {
     .then(consequences, (error) => `The failover may lose data, and there is no preview: ${error.message}`);
   await confirmDestructive({
     title: `Fail over ${mirror.name}`,
-    loses: html`<div class="stack">${loses}</div>`,
+    loses,
     action: "Fail over",
     typeName: mirror.name,
     async onConfirm() {

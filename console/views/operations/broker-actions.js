@@ -116,7 +116,7 @@ async function drain({ node_id: broker }) {
   const preview = await checkedPreviewOf({ action: "drain_broker", broker });
   return dialog({
     title: `Drain broker ${broker}`,
-    body: () => [consequences(preview), throttleField()],
+    body: () => [notice("warn", consequences(preview)), throttleField()],
     submit: "Drain broker",
     danger: true,
     async onSubmit(form) {

@@ -59,6 +59,7 @@ export function loadPicture(brokers, lost) {
   return html`<div class="load-charts">${charts}</div>
     <div class="load-legend muted small">
       ${legend}
+      <span>Includes the reassignments that are running.</span>
       ${brokers.length > BARS_MAX ? `Showing the most and least loaded of ${brokers.length} brokers.` : nothing}
     </div>`;
 }

@@ -35,6 +35,7 @@ export function planDialog({ title, fields, send, unchanged }) {
     body: (signal) => html`<div class="stack" @input=${discardPreview}>${fields(signal)} ${throttleField()}</div>
       <div class="stack" role="status">${preview ? effects(preview, isReplaced) : nothing}</div>`,
     submit: () => (preview ? (preview.losses?.length ? "Remove replicas" : "Start reassignment") : "Preview"),
+    danger: () => Boolean(preview?.losses?.length),
     async onSubmit(form) {
       const bytes_per_second = throttleOf(form);
       const shown = preview;

@@ -117,7 +117,7 @@ async function deleteState(name) {
   const preview = await checkedPreviewOf({ action: "delete_group", group: name });
   await confirmDestructive({
     title: `Delete queue ${name}?`,
-    loses: html`${consequences(preview)}<div>Its topics and configs stay.</div>`,
+    loses: html`${consequences(preview)}<p>Its topics and configs stay.</p>`,
     action: "Delete queue",
     async onConfirm() {
       await api.delete("/admin/v1/groups/{group}", { path: { group: name } });

@@ -64,7 +64,7 @@ export async function deleteRecords(topic, partition, signal, onDeleted) {
     /** @param {import("../../lib/api.js").Schema<"ChangePreview"> | null} found */
     function loss(found) {
       if (!found) return notice("neutral", "This selects no records.");
-      const selection = html`The search does not apply. <ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`;
+      const selection = html`<p>The search does not apply.</p> <ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`;
       if (found.obstacles.length > 0) return found.obstacles.map((text) => notice("warn", format.sentence(text)));
       return notice("bad", [consequences(found), selection]);
     }

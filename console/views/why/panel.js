@@ -6,7 +6,7 @@ import { html, nothing, stylesheet } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { mayOnCluster } from "../../lib/session.js";
 import { unquote } from "../../lib/shell-word.js";
-import { notice, show } from "../../lib/ui.js";
+import { notice, show, withCode } from "../../lib/ui.js";
 import { labelled, whyLink } from "../../lib/why.js";
 
 await stylesheet(new URL("./why.css", import.meta.url));
@@ -130,6 +130,5 @@ function section(title, content) {
  * @param {string | null | undefined} text
  */
 function prose(text) {
-  const parts = labelled(text ?? "").split(/`([^`]+)`/);
-  return text && html`<p class="why-text">${parts.map((part, at) => (at % 2 ? html`<code>${part}</code>` : part))}</p>`;
+  return text && html`<p class="why-text">${withCode(labelled(text))}</p>`;
 }
