@@ -94,7 +94,7 @@ fn explain(scene: &Scene, group: &GroupDescription, partitions: &[PartitionFacts
         Some((id, Trouble { label, cause, .. })) => format!("{label}: {id}: {cause}"),
         None if risk.is_some() => "at risk".to_owned(),
         None if unfinished == 0 => "healthy: no record is waiting".to_owned(),
-        None => "behind: no partition is stalled".to_owned(),
+        None => "behind: records are waiting, but nothing blocks their delivery".to_owned(),
     };
     let state = risk.map(|risk| format!("{state}; {risk}")).unwrap_or(state);
     let summary = format!("{state}; unfinished records: {unfinished}; members: {}", group.common.members.len());
