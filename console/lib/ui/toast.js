@@ -12,7 +12,7 @@ const region = Object.assign(document.createElement("div"), { className: "toasts
 document.body.append(region);
 
 /**
- * A failure stays until the user dismisses it.
+ * A failure or a warning stays until the user dismisses it.
  * @param {string} text
  * @param {import("../ui.js").Tone} [tone]
  */
@@ -28,7 +28,7 @@ export function toast(text, tone = "ok") {
   // Reopening raises it above a dialog.
   region.togglePopover(false);
   region.togglePopover(true);
-  if (tone !== "bad") setTimeout(dismiss, VISIBLE_MS);
+  if (tone !== "bad" && tone !== "warn") setTimeout(dismiss, VISIBLE_MS);
 }
 
 /** @param {unknown} error */

@@ -3,7 +3,9 @@
 import { api } from "../../lib/api.js";
 import * as format from "../../lib/format.js";
 import { html, keyed, nothing } from "../../lib/html.js";
+import { mayOnCluster } from "../../lib/session.js";
 import { confirmDestructive, dialog, field, toast } from "../../lib/ui.js";
+import { loadAccounts } from "./memberships.js";
 
 /** @typedef {import("../../lib/api.js").Schema<"EntityQuotas">} EntityQuotas */
 /** @typedef {EntityQuotas["entity"]} Entity */
@@ -114,9 +116,23 @@ export function editQuotas(initial, { isStored = false } = {}) {
       if (isStored && changed.length === 0) return;
       const limits = Object.fromEntries(changed.map(({ name }) => [name, typed(name) || null]));
       await api.post("/admin/v1/quotas", { body: { entity, limits } });
-      toast(`Saved the quotas of ${entityText(entity)}`);
+      const saved = `Saved the quotas of ${entityText(entity)}`;
+      if (!isStored && entity.user && (await lacksPassword(entity.user))) {
+        const advice = "Check the spelling, unless this user logs in with a certificate or a token.";
+        toast(`${saved}, but no SCRAM user has that name. ${advice}`, "warn");
+      } else toast(saved);
     },
   });
+}
+
+/**
+ * Whether the cluster has SCRAM users, and none with this name. False if they cannot be listed.
+ * @param {string} user
+ */
+async function lacksPassword(user) {
+  const accounts = mayOnCluster("DESCRIBE") ? await loadAccounts().catch(() => []) : [];
+  const names = accounts.filter(({ mechanisms }) => mechanisms.length > 0).map(({ name }) => name);
+  return names.length > 0 && !names.includes(user);
 }
 
 /** @param {EntityQuotas} quotas */

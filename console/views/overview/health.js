@@ -8,7 +8,7 @@ import { href } from "../../lib/router.js";
 import { badge, icon, panel } from "../../lib/ui.js";
 import { whyHref } from "../../lib/why.js";
 import { applicationsIn } from "./applications.js";
-import { nodeName, STATES } from "./nodes.js";
+import { movingReplicas, nodeName, STATES } from "./nodes.js";
 
 /** @import { Schema } from "../../lib/api.js" */
 /** @typedef {Schema<"LiveCluster">} Cluster */
@@ -74,11 +74,20 @@ function findings(cluster, health) {
     if (["brokers", "partitions"].includes(name) && status !== "healthy") continue;
     if ((name === "voters" && !votersAreUp) || (isTroubled && status === "healthy")) continue;
     const subject = name === "balancer" ? /** @type {const} */ ({ balancer: true }) : { check: name };
-    const detail = format.sentence(found).replaceAll("`", "");
+    const detail = (name === "partitions" && duringMoves(cluster)) || format.sentence(found).replaceAll("`", "");
     all.push({ key: name, status, title: format.sentence(name), detail, subject });
   }
   const order = Object.keys(TONES);
   return all.sort((a, b) => order.indexOf(a.status) - order.indexOf(b.status));
+}
+
+/**
+ * The check of partitions ignores the extra replicas of moves, which the list of nodes counts.
+ * @param {Cluster} cluster
+ */
+function duringMoves(cluster) {
+  const moving = movingReplicas(cluster);
+  return moving ? `Fully replicated; ${format.plural(moving, "more replica is", "more replicas are")} moving` : "";
 }
 
 /** @param {Cluster} cluster */

@@ -27,6 +27,16 @@ export function nodeName(node) {
   return `${node.is_broker ? "Broker" : "Node"} ${node.node_id}`;
 }
 
+/**
+ * The number of replicas that are out of sync, if moves account for all of them, and otherwise 0.
+ * Outside a move, such a replica makes its partition faulty.
+ * @param {Schema<"LiveCluster">} cluster
+ */
+export function movingReplicas({ nodes, partitions: { offline, under_min_isr, under_replicated } }) {
+  if (offline.count || under_min_isr.count || under_replicated.count) return 0;
+  return nodes.reduce((sum, node) => sum + node.out_of_sync, 0);
+}
+
 /** @param {Node} node */
 function rackOf(node) {
   return node.is_broker ? (node.rack ?? "") : "controllers";
@@ -60,7 +70,7 @@ export function nodesPanel() {
     /** @param {Node} node */
     const item = (node) => html`<li data-node=${node.node_id} ?data-marked=${node.node_id === marked}
       aria-label=${nodeName(node)}>${details(node, cluster, loads.get(node.node_id))}</li>`;
-    const content = html`<div class="nodes"
+    const content = html`<div class="nodes" ?data-moving=${movingReplicas(cluster)}
       @pointerover=${mark} @pointerleave=${mark} @focusin=${mark} @focusout=${mark}>
       ${diagram(cluster, Map.groupBy(nodes, rackOf), marked)}
       <ul class="node-list" aria-label="Nodes">${repeat(nodes, (node) => node.node_id, item)}</ul>
@@ -70,14 +80,17 @@ export function nodesPanel() {
 }
 
 /** @param {Schema<"LiveCluster">} cluster */
-function legend({ links, link_count, partitions: { reassigning } }) {
+function legend(cluster) {
+  const { links, link_count, partitions } = cluster;
+  const { reassigning } = partitions;
+  const isMoving = movingReplicas(cluster) > 0;
   const moving = html`<a href=${href(["reassignments"])}>${format.plural(reassigning, "reassignment")}</a>`;
   const omitted = links.length < link_count ? `(${links.length} of ${format.integer(link_count)})` : "";
-  return html`<small class="diagram-legend">
+  return html`<small class="diagram-legend" ?data-moving=${isMoving}>
     ${reassigning ? moving : nothing}
     <span class="leaders">Leaders</span>
     <span class="followers">Followers</span>
-    <span class="out-of-sync">Out of sync</span>
+    <span class="out-of-sync">${isMoving ? "Moving" : "Out of sync"}</span>
     <span class="link">Partitions replicated ${omitted}</span>
   </small>`;
 }
@@ -87,7 +100,8 @@ function legend({ links, link_count, partitions: { reassigning } }) {
  * @param {Schema<"LiveCluster">} cluster
  * @param {Schema<"LoadSeries">} [load]
  */
-function details(node, { controller, links }, load) {
+function details(node, cluster, load) {
+  const { controller, links } = cluster;
   const { node_id, is_broker, state, gossip, out_of_sync } = node;
   const voter = node.is_voter ? badge("Voter") : nothing;
   const followers = (controller === null ? [] : links)
@@ -95,11 +109,12 @@ function details(node, { controller, links }, load) {
     .map((l) => `${l.partitions} to broker ${l.follower}`);
   const leaders = currentLeaders(node, controller);
   const inSync = `${format.integer(node.replicas - out_of_sync)}/${format.integer(node.replicas)}`;
+  const isMoving = out_of_sync > 0 && movingReplicas(cluster) > 0;
   const counts = html`<div class="node-counts">
     <span><b>${format.integer(leaders)}</b> <small>${leaders === 1 ? "leader" : "leaders"}</small></span>
     <span>
-      <b class=${out_of_sync ? "text-bad" : ""}>${inSync}</b>
-      <small>in sync</small>
+      <b class=${out_of_sync && !isMoving ? "text-bad" : ""}>${inSync}</b>
+      <small>in sync${isMoving ? `, ${format.integer(out_of_sync)} moving` : nothing}</small>
     </span>
     <span><b>${format.byteRate(state === "down" ? null : load?.bytes_in.at(-1))}</b> <small>produced</small></span>
     ${sparkline(load?.bytes_in.slice(-TREND_POINTS), "Produced")}

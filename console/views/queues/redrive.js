@@ -192,7 +192,7 @@ async function nextLetters(share_group_id, ends) {
 }
 
 function limitField() {
-  return field({ label: "Only the first", name: "limit", placeholder: "All", hint: "In the order of the list." });
+  return field({ label: "Only the first", name: "limit", placeholder: "All", hint: "A count, in list order." });
 }
 
 function remedies() {
