@@ -113,11 +113,7 @@ async function endMaintenance({ node_id: broker }) {
 
 /** @param {BrokerState} state */
 async function drain({ node_id: broker }) {
-  const preview = await checkedPreviewOf({ action: "drain_broker", broker }).catch((error) => {
-    // The server counts the brokers that would remain.
-    const message = error.message.replace("the cluster has only", `without broker ${broker} $&`);
-    throw message === error.message ? error : new Error(message);
-  });
+  const preview = await checkedPreviewOf({ action: "drain_broker", broker });
   return dialog({
     title: `Drain broker ${broker}`,
     body: () => [notice("warn", consequences(preview)), throttleField()],

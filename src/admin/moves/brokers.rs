@@ -134,7 +134,8 @@ pub(super) fn check_removable(image: &MetadataImage, broker: &BrokerRegistration
 
 /// Moves only the replicas that must leave, without balancing the others.
 pub(super) fn plan_drain(image: &MetadataImage, id: NodeId) -> Result<Vec<PartitionReassignment>, Problem> {
-    plan(image, &BTreeSet::from([id]), false).map_err(|error| Problem::conflict(error.to_string()))
+    plan(image, &BTreeSet::from([id]), false)
+        .map_err(|error| Problem::conflict(format!("draining broker {id} would leave too few brokers: {error}")))
 }
 
 pub(super) fn replicas_on(image: &MetadataImage, id: NodeId) -> usize {
