@@ -1,4 +1,4 @@
-# On a tag such as v0.4.0: builds the artefacts, attaches them to a release and pushes the images.
+# On a tag such as v0.5.0: builds the artefacts, attaches them to a release and pushes the images.
 name: release
 on:
   push:

@@ -3,7 +3,7 @@
 name: rookery
 
 x-node: &node
-  image: ${ROOKERY_IMAGE:-localhost/rookery:0.4.0}
+  image: ${ROOKERY_IMAGE:-localhost/rookery:0.5.0}
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]

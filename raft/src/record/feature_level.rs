@@ -16,8 +16,7 @@ pub const METADATA_VERSION_FEATURE: &str = "metadata.version";
 ///
 /// 1. Declare the next `metadata.version` level and append it to [`Self::ALL`]. Never attach a
 ///    format to an existing level: binaries that report that level cannot read the format, and
-///    clusters have already finalized it. Level 9 is not released yet, so whatever else release
-///    0.5.0 stores in a new format goes into it, with a data fixture.
+///    clusters have already finalized it. The new level needs a data fixture.
 /// 2. For a named feature such as `transaction.version`, also declare its level, and make it
 ///    require the `metadata.version` of step 1. An older controller-only node never registers, so
 ///    only an unknown `metadata.version` stops it.

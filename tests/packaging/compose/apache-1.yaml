@@ -2,7 +2,7 @@
 # port 9092, and the service `topics` creates the topic `orders`.
 services:
   kafka:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data:/var/lib/kafka/data"]
     environment:
@@ -14,7 +14,7 @@ services:
       interval: 1s
       retries: 60
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on: {kafka: {condition: service_healthy}}
     command: /opt/kafka/bin/kafka-topics.sh --bootstrap-server kafka:19092 --create --if-not-exists --topic orders
 volumes:

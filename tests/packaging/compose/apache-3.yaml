@@ -12,7 +12,7 @@ x-broker: &broker
 
 services:
   controller:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     volumes: ["metadata:/tmp/kraft-combined-logs"]
     environment:
       <<: *settings
@@ -21,7 +21,7 @@ services:
       KAFKA_LISTENERS: CONTROLLER://:9093
     healthcheck: {test: nc -z localhost 9093, interval: 1s, retries: 60}
   kafka-1:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on: [controller]
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data-1:/tmp/kraft-combined-logs"]
@@ -34,7 +34,7 @@ services:
       interval: 1s
       retries: 60
   kafka-2:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on: [controller]
     ports: ["127.0.0.1:9093:9092"]
     volumes: ["data-2:/tmp/kraft-combined-logs"]
@@ -47,7 +47,7 @@ services:
       interval: 1s
       retries: 60
   kafka-3:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on: [controller]
     ports: ["127.0.0.1:9094:9092"]
     volumes: ["data-3:/tmp/kraft-combined-logs"]
@@ -60,7 +60,7 @@ services:
       interval: 1s
       retries: 60
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on:
       kafka-1: {condition: service_healthy}
       kafka-2: {condition: service_healthy}

@@ -1,6 +1,6 @@
 # One node with SCRAM, for apache/kafka. An init container formats the volume as root, and the node
 # starts from a file of its own.
-x-image: &image localhost/rookery:0.4.0-kafka
+x-image: &image localhost/rookery:0.5.0-kafka
 x-volumes: &volumes ["data:/var/lib/kafka/data", "./secured/scram.properties:/config/server.properties:ro"]
 
 services:

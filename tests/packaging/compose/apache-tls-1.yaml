@@ -1,7 +1,7 @@
 # One node with only TLS, as written for apache/kafka. It has a variable that Kafka ignores.
 services:
   kafka:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["${SECRETS}:/etc/kafka/secrets:ro"]
     environment:

@@ -1,7 +1,7 @@
 # One node, as written for bitnami/kafka.
 services:
   kafka:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     user: "1001"
     ports: ["127.0.0.1:9092:9094"]
     volumes: ["data:/bitnami"]
@@ -21,7 +21,7 @@ services:
       interval: 1s
       retries: 60
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on: {kafka: {condition: service_healthy}}
     entrypoint: >
       bash /opt/bitnami/kafka/bin/kafka-topics.sh --create --if-not-exists --topic=orders --partitions=3

@@ -8,7 +8,7 @@ x-settings: &settings
   KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:PLAINTEXT,EXTERNAL:PLAINTEXT,PLAINTEXT:PLAINTEXT
   KAFKA_CFG_INTER_BROKER_LISTENER_NAME: PLAINTEXT
 x-node: &node
-  image: localhost/rookery:0.4.0-kafka
+  image: localhost/rookery:0.5.0-kafka
   healthcheck:
     test: kafka-broker-api-versions.sh --bootstrap-server localhost:9092 | grep -q 'id:'
     interval: 1s
@@ -40,7 +40,7 @@ services:
       KAFKA_CFG_NODE_ID: 2
       KAFKA_CFG_ADVERTISED_LISTENERS: PLAINTEXT://:9092,EXTERNAL://localhost:9094
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     depends_on:
       kafka-0: {condition: service_healthy}
       kafka-1: {condition: service_healthy}

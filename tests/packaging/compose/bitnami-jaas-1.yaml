@@ -2,7 +2,7 @@
 # peer port, and it names no quorum.
 services:
   kafka:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9092:9092"]
     environment:
       KAFKA_CFG_LISTENERS: SASL_PLAINTEXT://:9092,PLAINTEXT://:9192

@@ -2,7 +2,7 @@
 # client properties that the image generates, and the place to which it copies the stores.
 services:
   kafka:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     user: "1001"
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["${SECRETS}:/bitnami/kafka/config/certs:ro"]

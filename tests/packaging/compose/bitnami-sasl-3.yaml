@@ -1,6 +1,6 @@
 # A controller and two brokers with SASL, for bitnami/kafka, with the one variable that the image's
 # error asks for.
-x-image: &image localhost/rookery:0.4.0-kafka
+x-image: &image localhost/rookery:0.5.0-kafka
 x-settings: &settings
   ROOKERY_CLUSTER_SECRET: ${CLUSTER_SECRET}
   KAFKA_CFG_CONTROLLER_QUORUM_VOTERS: 0@controller:9090

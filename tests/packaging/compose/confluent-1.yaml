@@ -1,7 +1,7 @@
 # One node, as written for confluentinc/cp-kafka. The service `topics` does not wait for its health.
 services:
   broker:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     hostname: broker
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data:/var/lib/kafka/data"]
@@ -26,7 +26,7 @@ services:
       interval: 1s
       retries: 60
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     entrypoint: [/bin/sh, -c]
     command:
       - |

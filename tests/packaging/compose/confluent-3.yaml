@@ -11,7 +11,7 @@ x-settings: &settings
 
 services:
   kafka-1:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data-1:/var/lib/kafka/data"]
     environment:
@@ -23,7 +23,7 @@ services:
       interval: 1s
       retries: 60
   kafka-2:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9093:9092"]
     volumes: ["data-2:/var/lib/kafka/data"]
     environment:
@@ -35,7 +35,7 @@ services:
       interval: 1s
       retries: 60
   kafka-3:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9094:9092"]
     volumes: ["data-3:/var/lib/kafka/data"]
     environment:
@@ -47,7 +47,7 @@ services:
       interval: 1s
       retries: 60
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     command: >
       bash -c 'cub kafka-ready -b kafka-1:29092 3 120 && kafka-topics --bootstrap-server kafka-1:29092 --create
       --if-not-exists --topic orders --partitions 6 --replication-factor 3 --config retention.ms=3600000'

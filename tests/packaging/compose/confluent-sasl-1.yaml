@@ -1,6 +1,6 @@
 # One node with a JAAS file and ACLs, for confluentinc/cp-kafka. Its format step adds one SCRAM
 # user, and a second container another.
-x-image: &image localhost/rookery:0.4.0-kafka
+x-image: &image localhost/rookery:0.5.0-kafka
 x-jaas: &jaas -Djava.security.auth.login.config=/etc/kafka/secrets/jaas.conf
 
 services:

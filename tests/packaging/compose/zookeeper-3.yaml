@@ -6,7 +6,7 @@ x-settings: &settings
 
 services:
   kafka-1:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["data-1:/var/lib/kafka"]
     environment:
@@ -14,7 +14,7 @@ services:
       KAFKA_BROKER_ID: 1
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-1:29092,PLAINTEXT_HOST://localhost:9092
   kafka-2:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9093:9093"]
     volumes: ["data-2:/var/lib/kafka"]
     environment:
@@ -22,7 +22,7 @@ services:
       KAFKA_BROKER_ID: 2
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-2:29092,PLAINTEXT_HOST://localhost:9093
   kafka-3:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     ports: ["127.0.0.1:9094:9094"]
     volumes: ["data-3:/var/lib/kafka"]
     environment:
@@ -30,7 +30,7 @@ services:
       KAFKA_BROKER_ID: 3
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-3:29092,PLAINTEXT_HOST://localhost:9094
   topics:
-    image: localhost/rookery:0.4.0-kafka
+    image: localhost/rookery:0.5.0-kafka
     command: >
       bash -c 'cub kafka-ready -b kafka-1:29092 3 120 && kafka-topics --bootstrap-server kafka-1:29092 --create
       --if-not-exists --topic orders --replication-factor 3'

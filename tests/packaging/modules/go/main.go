@@ -23,7 +23,7 @@ func check(err error) {
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	container, err := kafka.Run(ctx, "localhost/rookery:0.4.0-kafka")
+	container, err := kafka.Run(ctx, "localhost/rookery:0.5.0-kafka")
 	check(err)
 	defer testcontainers.TerminateContainer(container)
 	brokers, err := container.Brokers(ctx)

@@ -16,14 +16,14 @@ public class Example {
         switch (arguments[0]) {
             case "apache" -> apache();
             case "confluent" -> confluent();
-            case "legacy" -> legacy("localhost/rookery:0.4.0-kafka", false);
+            case "legacy" -> legacy("localhost/rookery:0.5.0-kafka", false);
             case "legacy-kraft" -> legacy("localhost/rookery-kafka:8.0.0", true);
             default -> throw new IllegalArgumentException(arguments[0]);
         }
     }
 
     static void apache() throws Exception {
-        var image = DockerImageName.parse("localhost/rookery:0.4.0-kafka").asCompatibleSubstituteFor("apache/kafka");
+        var image = DockerImageName.parse("localhost/rookery:0.5.0-kafka").asCompatibleSubstituteFor("apache/kafka");
         try (var kafka = new KafkaContainer(image)) {
             kafka.start();
             roundTrip(kafka.getBootstrapServers());
@@ -31,7 +31,7 @@ public class Example {
     }
 
     static void confluent() throws Exception {
-        try (var kafka = new ConfluentKafkaContainer(asConfluent("localhost/rookery:0.4.0-kafka"))) {
+        try (var kafka = new ConfluentKafkaContainer(asConfluent("localhost/rookery:0.5.0-kafka"))) {
             kafka.start();
             roundTrip(kafka.getBootstrapServers());
         }

@@ -6,7 +6,7 @@ import { KafkaContainer } from "@testcontainers/kafka";
 const [mode, keystore] = process.argv.slice(2);
 const port = keystore ? 9096 : 9093;
 
-let kafka = new KafkaContainer("localhost/rookery:0.4.0-kafka");
+let kafka = new KafkaContainer("localhost/rookery:0.5.0-kafka");
 if (mode === "kraft") kafka = new KafkaContainer("localhost/rookery-kafka:8.0.0").withKraft();
 if (keystore) {
   kafka.withSaslSslListener({

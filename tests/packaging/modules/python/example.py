@@ -19,7 +19,7 @@ def round_trip(bootstrap):
 
 
 def default():
-    with KafkaContainer("localhost/rookery:0.4.0-kafka") as kafka:
+    with KafkaContainer("localhost/rookery:0.5.0-kafka") as kafka:
         round_trip(kafka.get_bootstrap_server())
 
 
@@ -29,7 +29,7 @@ def kraft():
 
 
 def invalid():
-    KafkaContainer("localhost/rookery:0.4.0-kafka").with_env("KAFKA_NUM_PARTITIONS", "many").start()
+    KafkaContainer("localhost/rookery:0.5.0-kafka").with_env("KAFKA_NUM_PARTITIONS", "many").start()
 
 
 {"default": default, "kraft": kraft, "invalid": invalid}[sys.argv[1]]()

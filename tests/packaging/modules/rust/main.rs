@@ -12,11 +12,11 @@ use testcontainers_modules::testcontainers::{ContainerRequest, Image, ImageExt};
 fn main() -> Result<(), Box<dyn Error>> {
     match std::env::args().nth(1).as_deref() {
         Some("apache") => {
-            let kafka = apache::Kafka::default().with_name("localhost/rookery").with_tag("0.4.0-kafka");
+            let kafka = apache::Kafka::default().with_name("localhost/rookery").with_tag("0.5.0-kafka");
             serve(kafka, apache::KAFKA_PORT)
         }
         Some("confluent") => {
-            let kafka = confluent::Kafka::default().with_name("localhost/rookery").with_tag("0.4.0-kafka");
+            let kafka = confluent::Kafka::default().with_name("localhost/rookery").with_tag("0.5.0-kafka");
             serve(kafka, confluent::KAFKA_PORT)
         }
         _ => Err("expected apache or confluent".into()),
