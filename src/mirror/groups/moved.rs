@@ -1,10 +1,9 @@
 //! Decides which of the groups with local members have *moved* here: they are empty on the mirror's
 //! source, and continue from their copied offsets. The others are *conflicts*.
 //!
-//! A consumer without an offset waits for the source's. But a group can begin here at a log start
-//! that stands in for its offset, at an offset that an operator has set, or before the source has
-//! one. After its first commit it looks like one that has moved, although it may have skipped or
-//! repeated records.
+//! A consumer without an offset waits for the source's. But a group can begin here at an offset
+//! that an operator has set, or before the source has one. After its first commit it looks like one
+//! that has moved, although it may have skipped or repeated records.
 //!
 //! Invariant: **a group has moved only if its offsets were once stored without a conflict.** This
 //! is known only in memory, so a new coordinator assumes it for the groups of its first complete

@@ -98,7 +98,7 @@ fn a_group_that_has_moved_keeps_its_offsets_and_takes_them_back() {
 }
 
 #[test]
-fn a_group_that_began_here_at_the_log_start_has_not_moved() {
+fn a_group_that_moves_while_the_log_start_stands_in_waits_for_its_offsets() {
     let [source, target] = pair_with_long_sessions();
     create_topic(&source, "scratch");
     let mut producer = Producer::init(&source, "slow");
@@ -107,13 +107,11 @@ fn a_group_that_began_here_at_the_log_start_has_not_moved() {
     run(&target, &format!("mirror create old --source {}", source.bootstrap()));
     await_text(&target, "mirror status old", "move no consumer yet");
     heartbeat(&target, 0);
-    await_text(&target, "mirror status old", "read them again");
-    await_text(&target, "mirror promote old orders --dry-run", "read them again");
+    assert_eq!(target.until("the placeholder", || committed(&target, "billing")), 0);
+    await_wait(&target, "billing");
 
     producer.commit();
-    target.until("a real copy", || target.get(0, "/admin/v1/mirrors/old")?["groups"]["read_ms"].as_i64());
-    assert_contains(&run(&target, "mirror status old"), &["read them again"]);
-    heartbeat(&target, -1);
+    assert_eq!(first_fetched(&target, "billing"), 2);
     run(&target, "mirror promote old");
     assert_eq!(committed(&target, "billing"), Some(2));
 }
@@ -124,7 +122,6 @@ fn a_consumer_that_moves_early_waits_for_its_offsets_or_for_a_failover() {
     mirror(&source, &target);
     assert_eq!(first_fetched(&target, "new"), -1);
 
-    // The member comes first, so that the group cannot begin at a held log start.
     join_consumer_group(&target, "early", "orders");
     create_topic(&source, "scratch");
     await_end(&target, "scratch", 3);

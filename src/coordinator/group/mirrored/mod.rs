@@ -8,7 +8,7 @@
 //! | `types` | the request of a mirror's coordinator, and its response |
 //! | `selection` | the names that a mirror's patterns select |
 //! | `store` | fences that request, and writes what differs |
-//! | `waits` | makes OffsetFetch and the load of a share-partition retriable while a missing offset may still be copied |
+//! | `waits` | makes OffsetFetch and the load of a share-partition retriable while the source's offset may still be copied |
 //! | `history` | adjusts the stored offsets after an adoption or a truncation |
 //!
 //! # Invariants
@@ -25,9 +25,10 @@
 //!    expires its offsets, and some clients never commit an idle partition.
 //! 6. A *held* offset, which may be ahead of the copied records, never moves a group past a record
 //!    that is here, and never rewinds a copied offset. It causes the same conflicts as any other.
-//! 7. Until the switch, OffsetFetch reports that a selected group has no offset only after a read
-//!    of the source that began after an earlier such fetch. Likewise, only then does a load start a
-//!    share-partition that has no state.
+//!    The log start is stored in its place, as a *placeholder*.
+//! 7. Until the switch, a selected group begins without an offset, at a placeholder or at an
+//!    adopted offset only if the source had none in a read that began after the group's
+//!    OffsetFetch, or the load of its share-partition.
 
 mod history;
 mod selection;
@@ -67,11 +68,20 @@ pub(super) enum Origin {
     Copied = -2,
     /// It was here before a mirror adopted the topic. The mirror may replace it.
     Adopted = -3,
+    /// The log start, which keeps a group from skipping records if a failover precedes the copy of
+    /// its offset. Below `metadata.version` 9, it is stored as `Copied`.
+    Placeholder = -4,
 }
 
 impl Origin {
     pub fn decode(field: i64) -> Self {
-        [Self::Copied, Self::Adopted].into_iter().find(|origin| *origin as i64 == field).unwrap_or(Self::Local)
+        let mirrored = [Self::Copied, Self::Adopted, Self::Placeholder];
+        mirrored.into_iter().find(|origin| *origin as i64 == field).unwrap_or(Self::Local)
+    }
+
+    /// Whether the source's offset has yet to replace it.
+    pub fn is_provisional(self) -> bool {
+        matches!(self, Self::Adopted | Self::Placeholder)
     }
 
     pub fn of(value: &OffsetAndMetadata) -> Self {

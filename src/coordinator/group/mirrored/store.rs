@@ -1,5 +1,6 @@
 //! Compares the offsets that a mirror has read from its source cluster with the stored ones, and
-//! writes the differences. The parent module explains *ticket*, *held* and *adopted*.
+//! writes the differences. The parent module explains *ticket*, *held*, *placeholder* and
+//! *adopted*.
 
 use super::{
     Conflict, CopiedGroup, CopiedOffset, MirrorScope, Origin, ShardOffsets, ShardResult, StoreOffsets, StoredOffsets,
@@ -15,6 +16,7 @@ use futures_util::future::join_all;
 use rand::RngExt;
 use rookery_base::mutation::mutation;
 use rookery_raft::ids::{TopicId, TopicIdPartition, TopicName};
+use rookery_raft::record::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -73,7 +75,7 @@ impl GroupShard {
         let mut omitted = self.omitted_groups(scope, offsets);
         let waiting = self.mirrors.waits.report(scope);
         // A source that lacks share groups can confirm only for a consumer group that it is absent.
-        let is_copied_queue = |id: &GroupId| self.share_partitions_from(id, Origin::Copied).next().is_some();
+        let is_copied_queue = |id: &GroupId| self.copied_share_partitions(id).next().is_some();
         omitted.extend(waiting.iter().map(|id| (id.clone(), is_copied_queue(id))));
         ShardResult::Stored { ticket, conflicts, omitted }
     }
@@ -87,13 +89,18 @@ impl GroupShard {
             })
     }
 
-    /// The partitions in scope for which a group of any type has a copied offset.
+    /// The partitions in scope for which a group of any type has a copied offset or a placeholder.
     pub(super) fn copies(&self, scope: &MirrorScope, id: &GroupId) -> impl Iterator<Item = TopicIdPartition> {
-        let copied = self.offsets.of_group(id, true).filter(|(.., value)| Origin::of(value) == Origin::Copied);
-        copied
+        self.offsets
+            .of_group(id, true)
+            .filter(|(.., value)| matches!(Origin::of(value), Origin::Copied | Origin::Placeholder))
             .map(|(_, partition, value)| TopicIdPartition { topic_id: value.topic_id, partition })
-            .chain(self.share_partitions_from(id, Origin::Copied))
+            .chain(self.copied_share_partitions(id))
             .filter(move |partition| scope.topics.contains_key(&partition.topic_id))
+    }
+
+    fn copied_share_partitions(&self, id: &str) -> impl Iterator<Item = TopicIdPartition> {
+        self.share_partitions_from(id, Origin::Copied).chain(self.share_partitions_from(id, Origin::Placeholder))
     }
 
     fn has_local_offsets(&self, id: &GroupId) -> bool {
@@ -146,18 +153,25 @@ impl GroupShard {
         let id = self.groups.shared_id(&group.id);
         let image = self.image.clone();
         let has_other_type = self.groups.contains(&id) && self.has_share_type(&id) != group.is_share;
+        let marks_placeholders = image.features.is_finalized(FeatureLevel::METADATA_9);
         let mut conflicts = BTreeMap::new();
         for (&key, offset) in group.offsets.iter().filter(|(key, _)| scope.topics.contains_key(&key.topic_id)) {
             let Some(topic) = image.topics.by_id(key.topic_id) else { continue };
             let log_start = is_held.then(|| scope.log_starts.get(&key).copied().unwrap_or(0));
-            let copied = match self.offset_to_write(group, &topic.name, key, offset, log_start) {
+            let is_placeholder = log_start.is_some_and(|start| start < offset.offset);
+            let origin = if is_placeholder && marks_placeholders { Origin::Placeholder } else { Origin::Copied };
+            let new = self.offset_to_write(group, &topic.name, key, offset, log_start);
+            let is_changed = matches!(new, Ok(Some(_)));
+            let copied = match new {
                 _ if has_other_type => Err(Conflict::GroupType),
-                Ok(Some(new)) if group.is_share => self.copy_start_offset(now, &id, key, new.offset, out),
-                Ok(Some(new)) => self.copy_offset(now, &id, &topic.name, key, &new, out),
+                Ok(Some(new)) if group.is_share => self.copy_start_offset(now, &id, key, new.offset, origin, out),
+                Ok(Some(new)) => self.copy_offset(now, &id, key, &new, origin, out),
                 unchanged => unchanged.map(drop),
             };
-            if copied.is_ok() && log_start.is_none_or(|start| start >= offset.offset) {
+            if copied.is_ok() && !is_placeholder {
                 self.mirrors.waits.end(now, &id, key);
+            } else if copied.is_ok() && is_changed {
+                self.mirrors.waits.forget_ended(&id, key);
             }
             // Each topic reports one conflict, and any other kind replaces `Members`.
             if conflicts.get(&key.topic_id).is_none_or(|known| *known == Conflict::Members) {
@@ -179,12 +193,6 @@ impl GroupShard {
         log_start: Option<i64>,
     ) -> Result<Option<CopiedOffset>, Conflict> {
         let id = &group.id;
-        let is_read = self.has_subscribers(id, topic) && !self.mirrors.waits.is_waiting(id, key);
-        // An open transaction is about to commit a local offset. If a member reads the topic,
-        // `needs_copy` decides instead, and permits no write either.
-        if self.offsets.is_pending(id, topic, key.partition) && !is_read {
-            return Err(Conflict::LocalOffset);
-        }
         let stored = if group.is_share {
             self.stored_start_offset(id, key).map(|(origin, offset)| (origin, offset, offset == source.offset))
         } else {
@@ -192,16 +200,32 @@ impl GroupShard {
             let old = self.offsets.get(id, topic, key.partition, stable);
             old.map(|old| (Origin::of(old), old.offset, old.offset == source.offset && old.metadata == source.metadata))
         };
+        let may_be_fetched = match stored {
+            // A member gets a placeholder only at the end of a wait.
+            Some((Origin::Placeholder, ..)) => self.mirrors.waits.has_ended(id, key),
+            _ => !self.mirrors.waits.is_waiting(id, key),
+        };
+        let is_read = self.has_subscribers(id, topic) && may_be_fetched;
+        // An open transaction is about to commit a local offset. If a member reads the topic,
+        // `needs_copy` decides instead, and permits no write either.
+        if self.offsets.is_pending(id, topic, key.partition) && !is_read {
+            return Err(Conflict::LocalOffset);
+        }
         if !Self::needs_copy(is_read, stored.map(|(origin, _, is_equal)| (origin, is_equal)))? {
             return Ok(None);
         }
-        let new = match log_start.filter(|start| *start < source.offset) {
+        let placeholder = log_start.filter(|start| *start < source.offset);
+        let new = match placeholder {
             Some(offset) => CopiedOffset { offset, leader_epoch: -1, metadata: Arc::default() },
             None => source.clone(),
         };
         // A held offset never rewinds a copied one. It does replace an adopted one, because the
         // adoption may have removed the output of the records before that.
-        let is_enough = stored.is_some_and(|(origin, offset, _)| origin == Origin::Copied && offset >= new.offset);
+        let is_enough = match stored {
+            Some((Origin::Copied, offset, _)) => offset >= new.offset,
+            Some((Origin::Placeholder, offset, _)) => placeholder.is_some_and(|start| offset >= start),
+            _ => false,
+        };
         Ok((log_start.is_none() || !is_enough).then_some(new))
     }
 
@@ -209,12 +233,14 @@ impl GroupShard {
         &mut self,
         now: Now,
         id: &GroupId,
-        topic: &TopicName,
         key: TopicIdPartition,
         copied: &CopiedOffset,
+        origin: Origin,
         out: &mut Out,
     ) -> Result<(), Conflict> {
         let TopicIdPartition { topic_id, partition } = key;
+        let image = self.image.clone();
+        let Some(topic) = image.topics.by_id(topic_id).map(|topic| &topic.name) else { return Ok(()) };
         if !fits_in_key(id) || !fits_in_key(&copied.metadata) {
             return Err(Conflict::Refused("the group id or an offset's metadata is too long".to_owned()));
         }
@@ -228,7 +254,7 @@ impl GroupShard {
         if is_new_group {
             self.create_simple_group(id, Some(now.unix_ms));
         }
-        let value = OffsetAndMetadata { commit_unix_ms: Origin::Copied as i64, ..offset_of(new, topic_id, now, None) };
+        let value = OffsetAndMetadata { commit_unix_ms: origin as i64, ..offset_of(new, topic_id, now, None) };
         self.write_offset(id, topic, partition, Some(value), out);
         Ok(())
     }
@@ -237,8 +263,8 @@ impl GroupShard {
     /// stored one. `stored` is its origin, and whether it equals the source's.
     fn needs_copy(is_read: bool, stored: Option<(Origin, bool)>) -> Result<bool, Conflict> {
         match stored {
-            // From now on, a deletion on the source applies to an adopted offset too.
-            Some((origin, true)) => Ok(origin == Origin::Adopted && !is_read),
+            // It becomes a copy: no consumer waits for it, and a deletion on the source applies.
+            Some((origin, true)) => Ok(origin.is_provisional() && !is_read),
             None if is_read => Err(Conflict::Refused(
                 "it must stop on this cluster, where it has started without an offset and may skip records".to_owned(),
             )),

@@ -240,7 +240,7 @@ fn a_held_offset_reveals_conflicts_and_keeps_local_progress() {
         assert_eq!(mirrored.stored(id), Some(20));
     }
     let mut mirrored = Mirrored::new();
-    mirrored.hold(CLASSIC, 50, 0);
+    mirrored.copy(CLASSIC, Some(10));
     mirrored.fixture.bench.stable(CLASSIC, 1);
     assert_eq!(mirrored.hold(CLASSIC, 50, 0), Some(Conflict::Members));
 }
@@ -381,6 +381,48 @@ fn a_member_without_an_offset_waits_through_held_offsets_for_the_copied_one() {
     assert_eq!(mirrored.copy(CLASSIC, Some(40)), None);
     assert_eq!(mirrored.fetch(CLASSIC), Some(40));
     assert_eq!(mirrored.copy(CLASSIC, Some(50)), Some(Conflict::Members));
+}
+
+#[test]
+fn a_group_that_finds_a_placeholder_or_an_adopted_offset_waits_for_the_copied_one() {
+    for (id, is_held) in [(CLASSIC, true), (CLASSIC, false), (SELECTED_QUEUE, true), (SELECTED_QUEUE, false)] {
+        let start = |mirrored: &mut Mirrored| if id == CLASSIC { mirrored.fetch(id) } else { mirrored.start_queue() };
+        let mut mirrored = Mirrored::before_adoption();
+        if id == CLASSIC {
+            mirrored.consume(id, 100);
+        }
+        assert_eq!(start(&mut mirrored), Some(100));
+        mirrored.adopt(None);
+        if is_held {
+            assert_eq!(mirrored.hold(id, 40, 0), None);
+        }
+        mirrored.fixture.bench.fail_over(true);
+        assert_eq!(start(&mut mirrored), None, "{id} {is_held}");
+        assert_eq!(mirrored.copy(id, Some(40)), None);
+        assert_eq!(start(&mut mirrored), Some(40), "{id} {is_held}");
+    }
+}
+
+#[test]
+fn a_placeholder_is_replaced_under_a_member_that_has_not_fetched_it() {
+    let mut mirrored = Mirrored::new();
+    mirrored.hold(CLASSIC, 40, 0);
+    mirrored.fixture.bench.stable(CLASSIC, 1);
+    assert_eq!(mirrored.copy(CLASSIC, Some(40)), None);
+    assert_eq!(mirrored.fetch(CLASSIC), Some(40));
+}
+
+#[test]
+fn a_placeholder_begins_another_wait_and_is_used_after_a_failover() {
+    let mut mirrored = Mirrored::new();
+    for fetched in [None, None, Some(-1)] {
+        assert_eq!(mirrored.fetch(CLASSIC), fetched);
+        mirrored.copy(CLASSIC, None);
+    }
+    mirrored.hold(CLASSIC, 40, 7);
+    assert_eq!(mirrored.fetch(CLASSIC), None);
+    mirrored.act(MirrorAction::Failover);
+    assert_eq!(mirrored.fetch(CLASSIC), Some(7));
 }
 
 #[test]

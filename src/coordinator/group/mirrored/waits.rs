@@ -1,12 +1,13 @@
 //! Makes a consumer that has moved here from a mirror's source cluster wait until its offsets are
-//! copied, so that `auto.offset.reset` or `share.auto.offset.reset` skips no record.
+//! copied. Otherwise it would skip or repeat records: by `auto.offset.reset`, or from a
+//! *provisional* offset, which predates the mirroring or is a placeholder at the log start.
 //!
 //! A wait belongs to one group and one mirrored partition, and exists only in memory. The topic's
 //! *switch*, which makes it writable here, ends all its waits.
 //!
 //! | from | to | by |
 //! |---|---|---|
-//! | (none) | `Begun` | an OffsetFetch or a share-partition's load of a selected group that finds no offset |
+//! | (none) | `Begun` | an OffsetFetch or a share-partition's load of a selected group that finds no offset, or a provisional one |
 //! | `Begun` | `Reported` | the response to a mirror's request, which makes it read that group |
 //! | `Begun`, `Reported` | `Over` | a copied offset, unless the log start stands in for it |
 //! | `Reported` | `Over` | a complete read of the group without an offset for the partition |
@@ -52,6 +53,19 @@ impl OffsetWaits {
     /// offset for it, or a response that it has none.
     pub fn is_waiting(&self, id: &str, key: TopicIdPartition) -> bool {
         self.0.get(id).and_then(|waits| waits.get(&key)).is_some_and(|wait| wait.stage != WaitStage::Over)
+    }
+
+    pub fn has_ended(&self, id: &str, key: TopicIdPartition) -> bool {
+        self.0.get(id).and_then(|waits| waits.get(&key)).is_some_and(|wait| wait.stage == WaitStage::Over)
+    }
+
+    /// Makes the next fetch wait again, because the source has a newer offset.
+    pub fn forget_ended(&mut self, id: &str, key: TopicIdPartition) {
+        if self.has_ended(id, key)
+            && let Some(waits) = self.0.get_mut(id)
+        {
+            waits.remove(&key);
+        }
     }
 
     pub fn end(&mut self, now: Now, id: &str, key: TopicIdPartition) {
@@ -146,11 +160,14 @@ impl GroupShard {
             for fetched in &mut topic.partitions {
                 let key = TopicIdPartition { topic_id, partition: fetched.partition };
                 let latest = self.offsets.get(id, &topic.name, key.partition, true);
+                let committed = self.offsets.get(id, &topic.name, key.partition, false);
+                let is_provisional =
+                    [latest, committed].into_iter().flatten().any(|it| Origin::of(it).is_provisional());
                 let is_known = match self.mirrors.waits.0.get(id).and_then(|waits| waits.get(&key)) {
                     _ if latest.is_some_and(|latest| Origin::of(latest) == Origin::Local) => true,
                     // The write that has ended the wait may be uncommitted.
                     Some(wait) => wait.stage == WaitStage::Over && fetched.offset == latest.map_or(-1, |it| it.offset),
-                    None => fetched.offset >= 0 || image.partition(key).is_none(),
+                    None => (fetched.offset >= 0 && !is_provisional) || image.partition(key).is_none(),
                 };
                 if is_known || offsets.unstable.contains(&(topic.name.clone(), key.partition)) {
                     continue;
@@ -179,7 +196,7 @@ impl GroupShard {
         let is_known = match self.mirrors.waits.0.get(id).and_then(|waits| waits.get(&key)) {
             _ if origin == Some(Origin::Local) => true,
             Some(wait) => wait.stage == WaitStage::Over,
-            None => origin.is_some() || image.partition(key).is_none(),
+            None => origin.is_some_and(|origin| !origin.is_provisional()) || image.partition(key).is_none(),
         };
         if is_known || !selects(&image, &topic.mirror, id) {
             self.mirrors.waits.end(now, id, key);
@@ -213,7 +230,7 @@ impl GroupShard {
         let mut topics =
             Vec::from_iter(waits.iter().filter(|(_, it)| it.stage != WaitStage::Over).map(|it| it.0.topic_id));
         topics.dedup();
-        let lacks_offset = |key: &TopicIdPartition| self.origin(&group.id, *key).is_none();
+        let lacks_offset = |key: &TopicIdPartition| self.origin(&group.id, *key).is_none_or(Origin::is_provisional);
         let unfetched = group.offsets.keys().filter(|key| !waits.contains_key(key));
         let keys = unfetched.filter(|key| topics.binary_search(&key.topic_id).is_ok() && lacks_offset(key));
         let keys = keys.copied().collect();

@@ -35,12 +35,13 @@ impl GroupShard {
         id: &str,
         partition: TopicIdPartition,
         offset: i64,
+        origin: Origin,
         out: &mut Out,
     ) -> Result<(), Conflict> {
         let create = true;
         let copied = self.with_share_group(now, id, create, out, |group, cx| {
             cx.admit_delivery_state(group.state.creation_bytes([partition]))?;
-            group.state.restart(cx, partition, Some(offset), Origin::Copied);
+            group.state.restart(cx, partition, Some(offset), origin);
             Ok(())
         });
         self.report_usage();
