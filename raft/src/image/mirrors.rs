@@ -212,7 +212,8 @@ impl MirrorsImage {
         }
         for (id, topic) in &before.topics {
             let mut topic = MirroredTopic { revision: offset.0, ..topic.clone() };
-            topic.halt();
+            let local_retention = before.get(&topic.mirror).is_some_and(|mirror| mirror.spec.local_retention);
+            topic.halt(local_retention);
             self.topics.insert_mut(*id, topic);
         }
     }

@@ -129,7 +129,8 @@ async fn prepare(run: &MirrorRun, topics: Vec<LocalTopic>) -> Vec<TopicResync> {
                 stable_end: stable_ends.of(&partition).map_err(Delay::Failed)?.min(local.last_stable_offset),
                 source_epochs: history.source_epochs,
                 is_compacted: image.is_compacted(&topic.name),
-                has_diverged: topic.mirrored.stop_cause == Some(StopCause::Diverged),
+                // `TopicDeleted` hides a divergence, and the topic may have reappeared.
+                has_diverged: matches!(topic.mirrored.stop_cause, Some(StopCause::Diverged | StopCause::TopicDeleted)),
                 local_retention: mirror.spec.local_retention,
             };
             let protected_end = history.switch_offset.filter(|_| is_attaching);

@@ -270,6 +270,23 @@ fn a_quorum_recovery_stops_mirrored_topics_and_adopts_their_logs_as_mirrored() {
     submit(&mut cluster, ControllerCommand::Recovery(adopt)).unwrap();
     assert!(cluster.mirror_history(TopicIdPartition { partition: 1, ..id }).is_open());
     assert!(cluster.send(action(&["t"], Resume)).unwrap_err().contains("resync"));
+    assert_eq!(cluster.image.mirrors().topic(id.topic_id).unwrap().stop_cause, Some(StopCause::Diverged));
+}
+
+#[test]
+fn a_quorum_recovery_counts_as_a_divergence_if_the_resync_could_delete_records() {
+    use StopCause::{Diverged, RecordsLost, TombstonesMissed};
+    for (before, local_retention, after) in [
+        (None, false, Some(Diverged)),
+        (Some(RecordsLost), false, Some(Diverged)),
+        (Some(TombstonesMissed), false, Some(TombstonesMissed)),
+        (None, true, None),
+    ] {
+        let mut topic = MirroredTopic { stop_cause: before, ..MirroredTopic::new("m", None, TopicState::Mirroring) };
+        topic.halt(local_retention);
+        topic.act(Resync).unwrap();
+        assert_eq!(topic.stop_cause, after, "{before:?} {local_retention}");
+    }
 }
 
 #[test]

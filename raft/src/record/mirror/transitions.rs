@@ -171,11 +171,18 @@ impl MirroredTopic {
     }
 
     /// Ends all copying after a quorum recovery. The logs may hold local records by now.
-    pub(crate) fn halt(&mut self) {
+    ///
+    /// Invariant: the resync that follows deletes none of those unsaved. Below the source's log
+    /// start it cannot compare them, so the topic counts as diverged, unless `local_retention`
+    /// keeps them in the log.
+    pub(crate) fn halt(&mut self, local_retention: bool) {
         if let TopicState::Returning { kind, .. } = self.state {
             self.state = TopicState::Switched(kind);
         } else if self.state.is_mirrored() {
             self.needs_resync = true;
+            if !local_retention && !self.stop_cause.is_some_and(StopCause::affects_whole_log) {
+                self.stop_cause = Some(StopCause::Diverged);
+            }
             self.state = self.interrupted(
                 "the recovered metadata may be outdated: run `rookery mirror failover` if the topic was already \
                  writable, otherwise `rookery mirror resync`",
