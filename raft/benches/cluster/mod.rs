@@ -1,4 +1,5 @@
-//! The metadata that are measured: topics of ten partitions with three replicas on ten brokers.
+//! The cluster for the metadata benchmarks: topics of ten partitions with three replicas on ten
+//! brokers.
 
 use rookery_raft::delta::MetadataDelta;
 use rookery_raft::ids::{
@@ -15,6 +16,7 @@ pub const EPOCH: BrokerEpoch = BrokerEpoch(1);
 const PER_TOPIC: usize = 10;
 const RECORDS_PER_ENTRY: usize = 10_000;
 
+/// A metadata log, represented by the image that its entries have produced.
 pub struct Log(pub Arc<MetadataImage>);
 
 impl Log {
@@ -31,6 +33,7 @@ impl Log {
         log
     }
 
+    /// Applies `records` as the next log entry.
     pub fn entry(&mut self, records: &[MetadataRecord]) {
         let index = MetadataOffset(self.0.offset.0 + 1);
         let mut delta = MetadataDelta::new(self.0.clone());
@@ -39,6 +42,7 @@ impl Log {
     }
 }
 
+/// The records that form the cluster, finalize its features, and register and unfence its brokers.
 fn formation() -> Vec<MetadataRecord> {
     let formation = Formation { cluster_id: ClusterId(Uuid::from_u128(1)), voters: vec![] };
     let mut records = vec![MetadataRecord::Formation(formation)];

@@ -44,6 +44,7 @@ fn directory(id: i32, n: u8) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1000 + id as u128 * 10 + u128::from(n)))
 }
 
+/// The replica list of these broker ids.
 fn list(ids: &[i32]) -> ReplicaList {
     ids.iter().copied().map(NodeId).collect()
 }
@@ -60,6 +61,7 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// A new cluster with `voters` quorum voters and no registered broker.
     fn formed(voters: i32) -> Self {
         Self::formed_with(ControllerConfig::default(), voters)
     }
@@ -97,6 +99,7 @@ impl Cluster {
         cluster
     }
 
+    /// Raises every feature to its latest level.
     fn finalize(&mut self) {
         self.commit(FeatureLevel::latest().map(FeatureLevel::record).collect());
     }
@@ -194,6 +197,7 @@ impl Cluster {
         }
     }
 
+    /// Creates a topic with one partition on `replicas`.
     fn create_on(&mut self, name: &str, replicas: &[i32]) -> TopicIdPartition {
         let topic = NewTopic {
             name: name.into(),
@@ -257,6 +261,7 @@ fn cluster_id() -> ClusterId {
     ClusterId(Uuid::from_u128(42))
 }
 
+/// A topic to create, with automatic placement and no configs.
 fn named(name: &str, partitions: i32, replication_factor: i16) -> NewTopic {
     NewTopic { name: name.into(), partitions, replication_factor, ..NewTopic::default() }
 }
@@ -404,7 +409,7 @@ fn an_offline_directory_keeps_its_place_and_leads_again_when_it_is_back() {
 fn a_replica_with_a_failed_log_leaves_the_isr_and_bumps_the_leader_epoch() {
     let mut cluster = Cluster::with_brokers(3);
     let ids = [cluster.create_on("t", &[1, 2, 3]), cluster.create_on("u", &[1, 2])];
-    let mut lose = |broker: i32, lost: &[TopicIdPartition]| {
+    let mut report_lost = |broker: i32, lost: &[TopicIdPartition]| {
         let directories = vec![Directory { id: directory(broker, 0), state: DirectoryState::Online }];
         let epoch = cluster.epochs[&NodeId(broker)];
         let lost = lost.to_vec();
@@ -419,16 +424,16 @@ fn a_replica_with_a_failed_log_leaves_the_isr_and_bumps_the_leader_epoch() {
         cluster.request(ControllerRequest::UpdateDirectories(request)).expect("updated");
         (cluster.partition(ids[0]), cluster.partition(ids[1]))
     };
-    let (follower, untouched) = lose(2, &[ids[0], ids[0]]);
+    let (follower, untouched) = report_lost(2, &[ids[0], ids[0]]);
     assert_eq!((follower.leader, &follower.isr), (NodeId(1), &list(&[1, 3])));
     assert_eq!(follower.leader_epoch, LeaderEpoch(1), "resets the leader's follower state");
     assert_eq!((untouched.isr, untouched.leader_epoch), (list(&[1, 2]), LeaderEpoch(0)));
-    let (again, _) = lose(2, &[ids[0]]);
+    let (again, _) = report_lost(2, &[ids[0]]);
     assert_eq!((again.isr, again.leader_epoch), (list(&[1, 3]), LeaderEpoch(2)), "also outside the ISR and ELR");
-    let (leader, _) = lose(1, &[ids[0]]);
+    let (leader, _) = report_lost(1, &[ids[0]]);
     assert_eq!((leader.leader, &leader.isr, &leader.elr), (NodeId(3), &list(&[3]), &list(&[])));
-    let (stranger, _) = lose(2, &[TopicIdPartition { topic_id: ids[0].topic_id, partition: 9 }]);
-    assert_eq!(stranger, leader);
+    let (after_unknown_partition, _) = report_lost(2, &[TopicIdPartition { topic_id: ids[0].topic_id, partition: 9 }]);
+    assert_eq!(after_unknown_partition, leader);
 }
 
 /// Such a leader would report the loss again and be re-elected, bumping the leader epoch in a loop.
@@ -618,8 +623,12 @@ fn a_stalled_broker_leaves_the_isr_once_the_others_recover() {
     let stall = |beat: &mut BrokerHeartbeatRequest| beat.oldest_unfinished_commit = Duration::from_millis(1001);
     cluster.beat(2, stall).expect("heartbeat");
     cluster.beat(1, stall).expect("heartbeat");
-    let most = cluster.partition(id);
-    assert_eq!((most.leader, most.isr), (NodeId(1), list(&[1, 3])), "a stall of most brokers has a shared cause");
+    let majority_stalled = cluster.partition(id);
+    assert_eq!(
+        (majority_stalled.leader, majority_stalled.isr),
+        (NodeId(1), list(&[1, 3])),
+        "a stall of most brokers has a shared cause"
+    );
     cluster.beat(2, |_| {}).expect("heartbeat");
     cluster.beat(1, stall).expect("heartbeat");
     assert_eq!(cluster.partition(id).isr, list(&[3]), "only broker 1 stalls now");
@@ -979,9 +988,9 @@ fn the_default_replication_factor_follows_the_expected_number_of_brokers() {
     let mut one = Cluster::with_brokers(1);
     assert_eq!(one.create(named("t", -1, -1)).expect("created").replication_factor, 1);
     // Two of three voters have not registered yet. That must not lower the replication factor.
-    let mut filling = Cluster::formed(3);
-    filling.start(1);
-    assert!(matches!(filling.create(named("t", -1, -1)), Err(ControllerError::InvalidReplicationFactor(_))));
+    let mut starting = Cluster::formed(3);
+    starting.start(1);
+    assert!(matches!(starting.create(named("t", -1, -1)), Err(ControllerError::InvalidReplicationFactor(_))));
 }
 
 #[test]
@@ -1096,10 +1105,10 @@ fn requests_of_one_batch_see_each_other() {
     let blocks: Vec<ControllerResult> =
         [&allocate, &allocate].map(|r| cluster.controller.handle(&mut batch, r, cluster.now)).into();
     let block = |first| Ok(ControllerResponse::ProducerIds { first, count: PRODUCER_ID_BLOCK });
-    let again = cluster.registration(4, &[(directory(4, 0), DirectoryState::Online)]);
-    let again = ControllerRequest::RegisterBroker(again);
-    assert!(cluster.controller.handle(&mut batch, &again, cluster.now).is_ok());
-    let twice = cluster.controller.handle(&mut batch, &again, cluster.now);
+    let registration = cluster.registration(4, &[(directory(4, 0), DirectoryState::Online)]);
+    let registration = ControllerRequest::RegisterBroker(registration);
+    assert!(cluster.controller.handle(&mut batch, &registration, cluster.now).is_ok());
+    let twice = cluster.controller.handle(&mut batch, &registration, cluster.now);
     assert!(matches!(twice, Err(ControllerError::NotReady(_))), "one registration per batch: {twice:?}");
     cluster.commit(batch.into_records());
     let next = cluster.image.next_producer_id;
@@ -1108,6 +1117,8 @@ fn requests_of_one_batch_see_each_other() {
 
 #[test]
 fn other_clusters_and_other_continuations_of_a_backup_get_distant_producer_ids() {
+    // Controllers with seed 0 write the history that all four clusters share, as restores of one
+    // backup do.
     for shared_terms in [0, 1] {
         let mut ids = [1, 2, 3, 4].map(|own_seed| {
             let mut cluster = Cluster::with_brokers(1);

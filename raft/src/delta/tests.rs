@@ -176,11 +176,11 @@ fn a_publisher_that_is_added_late_first_gets_the_whole_image() {
             self.0.lock().push(delta.topics.created().count());
         }
     }
-    let sees = Arc::new(CreatedTopics(parking_lot::Mutex::new(Vec::new())));
+    let publisher = Arc::new(CreatedTopics(parking_lot::Mutex::new(Vec::new())));
     let mut loader = MetadataLoader::new(image_of(&topic(1, "a", 1)));
-    loader.add_publisher(sees.clone());
+    loader.add_publisher(publisher.clone());
     let more = [topic(2, "b", 1), topic(3, "c", 1)].concat();
     loader.apply([(MetadataOffset(3), &more[..]), (MetadataOffset(4), &[])]).expect("valid records");
-    assert_eq!(*sees.0.lock(), vec![1, 2]);
+    assert_eq!(*publisher.0.lock(), vec![1, 2]);
     assert_eq!(loader.image().offset, MetadataOffset(4));
 }

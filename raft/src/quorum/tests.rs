@@ -1,4 +1,8 @@
-//! Runs whole quorums on one thread, with virtual time, seeded randomness and in-memory I/O.
+//! Tests the metadata quorum (Raft). Most tests run whole quorums on one thread, with virtual time,
+//! seeded randomness and in-memory I/O.
+//!
+//! Tests write numbers to one cluster config (`KEY`), and compare its value in the nodes' images.
+//! *Formation* is the agreement of a new cluster's voters on its id and first membership.
 
 mod backlog;
 mod healing;
@@ -66,8 +70,9 @@ struct TestNetwork {
     vote_requests: Mutex<BTreeMap<NodeId, usize>>,
     /// Nodes whose frames are smaller than [`QUORUM_FRAME_BYTES`].
     frame_bytes: Mutex<BTreeMap<NodeId, usize>>,
+    /// Requests that only nodes with `metadata.version` 7 or later understand.
     level_7_requests: AtomicUsize,
-    /// Responses that reported a fork.
+    /// Responses that reported a fork: two nodes with different committed histories.
     forks: AtomicUsize,
     /// Selects further requests that are lost.
     drops: Mutex<Option<RequestFilter>>,
@@ -108,6 +113,7 @@ impl Latency {
     }
 }
 
+/// One node's access to the test network.
 struct Wire {
     from: NodeId,
     network: Arc<TestNetwork>,
@@ -176,6 +182,7 @@ impl MetadataPublisher for Recorder {
     }
 }
 
+/// What outlives a node's process.
 struct Machine {
     directory: u128,
     disk: MemoryDisk,
@@ -289,6 +296,7 @@ impl Cluster {
         }
     }
 
+    /// Replaces a node's disk with an empty one, which has a new directory id.
     fn wipe(&mut self, i: i32) {
         self.next_directory += 1;
         let machine = self.machines.get_mut(&NodeId(i)).expect("a machine");
@@ -412,6 +420,7 @@ impl Cluster {
         }));
     }
 
+    /// Sets the range of the one-way latency and the maximum scheduling delay, in milliseconds.
     fn set_latency(&self, one_way: (u64, u64), late: u64) {
         let ms = Duration::from_millis;
         *self.network.latency.lock() = Latency { one_way: (ms(one_way.0), ms(one_way.1)), late: ms(late) };
@@ -941,15 +950,15 @@ fn a_moved_voter_gets_its_new_address() {
         let cluster = Cluster::formed(3).await;
         let active = cluster.active().await;
         let moved = active % 3 + 1;
-        let place = QuorumNode { address: "elsewhere:9192".to_owned() };
+        let new_address = QuorumNode { address: "elsewhere:9192".to_owned() };
         let leading = cluster.voter(active);
-        assert_eq!(leading.add_voter(cluster.id(moved), place.clone()).await, Ok(true));
+        assert_eq!(leading.add_voter(cluster.id(moved), new_address.clone()).await, Ok(true));
         let address_of = |image: &MetadataImage| {
             image.cluster.voters().iter().find(|v| v.id == cluster.id(moved)).map(|v| v.address.clone())
         };
-        let known = || cluster.running().iter().all(|v| address_of(&v.image()).as_ref() == Some(&place.address));
+        let known = || cluster.running().iter().all(|v| address_of(&v.image()).as_ref() == Some(&new_address.address));
         cluster.until("all know", || known().then_some(())).await;
-        assert_eq!(leading.add_voter(cluster.id(moved), place).await, Ok(false));
+        assert_eq!(leading.add_voter(cluster.id(moved), new_address).await, Ok(false));
         cluster.write(1).await;
         cluster.agree(1).await;
     });
@@ -1298,12 +1307,12 @@ fn a_request_behind_a_stuck_batch_fails_when_the_lease_expires() {
             cluster.network.running.lock().remove(&NodeId(other));
         }
         let voter = cluster.voter(old);
-        let open = Rt::spawn(async move { voter.submit(set(2)).await });
+        let pending = Rt::spawn(async move { voter.submit(set(2)).await });
         let voter = cluster.voter(old);
         Rt::sleep(Duration::from_millis(1)).await;
         let behind = Rt::timeout(Duration::from_secs(2), voter.submit(set(3))).await;
         assert!(matches!(behind, Ok(Err(QuorumError::NotController(_)))), "{behind:?}");
-        drop(open);
+        drop(pending);
     });
 }
 
@@ -1601,30 +1610,38 @@ fn a_leader_whose_disk_fails_resigns_and_reopens_without_a_restart() {
         cluster.until("a failure", || cluster.voter(old).failure()).await;
         cluster.next_active(old, term).await;
         cluster.write(3).await;
-        let same = cluster.voter(old);
-        assert!(matches!(same.disk_failure(), Some(QuorumStorageError::DiskFull(_))), "{:?}", same.disk_failure());
-        let seen = same.image();
-        let mut images = same.images();
+        let old_leader = cluster.voter(old);
+        assert!(
+            matches!(old_leader.disk_failure(), Some(QuorumStorageError::DiskFull(_))),
+            "{:?}",
+            old_leader.disk_failure()
+        );
+        let published = old_leader.image();
+        let mut images = old_leader.images();
         images.mark_unchanged();
-        same.stop().await;
+        old_leader.stop().await;
         let controller = || Controller::new(ControllerConfig::default(), [8; 32]);
-        let still = same.reopen(Box::new(disk.open()), controller()).await;
-        assert!(still.is_err() || cluster.until("it fails again", || same.failure()).await.contains("no space"));
-        assert_eq!(same.image(), seen, "what was published stays");
-        same.stop().await;
+        let reopened = old_leader.reopen(Box::new(disk.open()), controller()).await;
+        assert!(
+            reopened.is_err() || cluster.until("it fails again", || old_leader.failure()).await.contains("no space")
+        );
+        assert_eq!(old_leader.image(), published, "what was published stays");
+        old_leader.stop().await;
         // An observer keeps the image current meanwhile.
-        let observer = same.observe().expect("others vote");
+        let observer = old_leader.observe().expect("others vote");
         assert_eq!(value_of(&images.wait_for(|image| value_of(image) == Some(3)).await.expect("runs")), Some(3));
         disk.set_fault(None);
-        same.reopen(Box::new(disk.open()), controller()).await.expect("there is space");
-        assert_eq!((same.failure(), same.disk_failure()), (None, None));
+        old_leader.reopen(Box::new(disk.open()), controller()).await.expect("there is space");
+        assert_eq!((old_leader.failure(), old_leader.disk_failure()), (None, None));
         cluster.write(4).await;
         cluster.agree(4).await;
         observer.stop().await;
         // Its own log resumes, and the recorder sees no image out of order.
         cluster.write(5).await;
         cluster.agree(5).await;
-        cluster.until("its own log has it", || (same.status().applied >= same.image().offset).then_some(())).await;
+        cluster
+            .until("its own log has it", || (old_leader.status().applied >= old_leader.image().offset).then_some(()))
+            .await;
     });
 }
 
@@ -1904,6 +1921,7 @@ async fn a_voter_runs_on_threads_and_files_and_reopens_them_in_the_process() {
         };
         let voter: MetadataQuorum = MetadataQuorum::start(parts).await.expect("starts");
         voter.leadership().wait_for(|l| l.active).await.expect("leads");
+        // The last value of the previous round: (round - 1) * 100 + 19.
         assert_eq!(value_of(&voter.image()), (round > 1).then_some(round * 100 - 81));
         for value in 0..20 {
             // On real time a stalled machine lets the lease run out; callers try again.

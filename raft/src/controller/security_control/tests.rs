@@ -1,4 +1,7 @@
 //! Controller commands for ACLs, SCRAM credentials, quotas, delegation tokens and audit anchors.
+//!
+//! An *audit anchor* is the position and hash of a record in a node's audit log, stored in the
+//! metadata.
 
 use super::*;
 use crate::controller::{Author, ControllerConfig};
@@ -25,16 +28,21 @@ impl Cluster {
         self.controller.security_command(&mut self.batch, command, Duration::ZERO)
     }
 
+    /// Runs `command`, and returns Kafka's error code for each item: 0 for success, 42 for
+    /// `INVALID_REQUEST`, 91 for `RESOURCE_NOT_FOUND`, 92 for `DUPLICATE_RESOURCE` and 93 for
+    /// `UNACCEPTABLE_CREDENTIAL`.
     fn codes(&mut self, command: SecurityCommand) -> Vec<i16> {
         let Ok(SecurityResponse::Results(results)) = self.run(command) else { panic!("no results") };
         results.iter().map(|result| result.as_ref().map_or_else(SecurityError::code, |()| 0)).collect()
     }
 
+    /// Deletes ACLs, and returns how many each filter matched, or `None` where it failed.
     fn deleted(&mut self, filters: Vec<AclFilter>) -> Vec<Option<usize>> {
         let Ok(SecurityResponse::DeletedAcls(results)) = self.run(DeleteAcls(filters)) else { panic!("no results") };
         results.into_iter().map(|result| result.ok().map(|acls| acls.len())).collect()
     }
 
+    /// Runs a token command at the time `unix_ms`, and returns the token's expiry time.
     fn expiry(&mut self, unix_ms: i64, command: SecurityCommand) -> Result<i64, SecurityError> {
         self.batch.author.unix_ms = unix_ms;
         let Ok(SecurityResponse::Token(token)) = self.run(command) else { panic!("no token") };
@@ -167,6 +175,8 @@ fn only_owner_and_renewers_extend_a_token_and_only_within_its_lifetime() {
     let mut cluster = Cluster::new();
     let renew = |caller: &str, period_ms| RenewToken { token_id: "t".into(), caller: caller.into(), period_ms };
     let expire = |caller: &str, period_ms| ExpireToken { token_id: "t".into(), caller: caller.into(), period_ms };
+    // Kafka's codes: 42 is an invalid request, 62 an unknown token, 63 an owner mismatch, 66 an
+    // expired token and 67 an invalid principal type.
     for (unix_ms, command, expected) in [
         (1000, token("t", "Group:bob"), Err(67)),
         (1000, token("t", "User:bob\nUser:eve"), Err(42)),
@@ -244,6 +254,8 @@ fn upsertion(index: usize, salt: u8) -> ScramChange {
     })
 }
 
+/// A user's two credentials with equal salts are a *pair*, and count as one password. Here and
+/// below, an array holds the salt of each mechanism, and 0 means no credential.
 #[test]
 fn one_command_sets_a_pair_from_any_state_but_no_two_passwords() {
     for before in [[0, 0], [1, 0], [0, 1], [1, 1], [1, 2]] {

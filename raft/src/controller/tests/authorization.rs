@@ -39,6 +39,7 @@ fn replace(batch: &mut Batch, principal: Option<&str>, configs: &[(&str, &str)])
 #[test]
 fn only_a_new_topic_or_enabling_copies_changes_the_owner() {
     let mut batch = batch();
+    // Each row replaces the configs that the row before it set.
     for (client, configs, owner) in [
         (Some("a"), vec![(TOPIC, "dlq.a")], Some("a")),
         (Some("b"), vec![(TOPIC, "dlq.a"), (COPY, "FALSE")], Some("a")),

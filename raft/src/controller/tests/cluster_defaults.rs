@@ -38,12 +38,14 @@ fn set_for_all(cluster: &mut Cluster, name: &str, value: Option<&str>) -> Result
     cluster.set_config(ConfigResource::cluster(), name, op)
 }
 
+/// Runs the controller's periodic work, which includes the growth of capped topics.
 fn tick(cluster: &mut Cluster) {
     cluster.now += RELIEF_INTERVAL;
     cluster.request(ControllerRequest::RebalanceLeaders).unwrap();
 }
 
-fn entries(cluster: &Cluster) -> Vec<(&str, &str)> {
+/// What the controller has stored about the sources of defaults and about capped topics.
+fn stored_state(cluster: &Cluster) -> Vec<(&str, &str)> {
     cluster.image.configs.table(StateTable::Bootstrap).iter().collect()
 }
 
@@ -59,6 +61,8 @@ proptest! {
         for (actor, value) in steps {
             let text = value.map(|value| value.to_string());
             let safest = |settings: &[Option<usize>]| settings.iter().map(|it| it.unwrap_or(2)).max().unwrap();
+            // Actor 3 is the operator. The others are brokers 1 to 3, which restart with the
+            // setting.
             if actor == 3 {
                 let had_value = cluster.image.configs.cluster(MIN_INSYNC_REPLICAS).is_some();
                 set_for_all(&mut cluster, MIN_INSYNC_REPLICAS, text.as_deref()).unwrap();
@@ -67,6 +71,7 @@ proptest! {
             } else {
                 start_with(&mut cluster, actor as i32 + 1, MIN_INSYNC_REPLICAS, &text.unwrap_or_default()).unwrap();
                 settings[actor] = value;
+                // A broker without the setting keeps the value from falling.
                 let floor = if settings.contains(&None) { expected } else { 1 };
                 expected = safest(&settings).max(floor);
             }
@@ -89,7 +94,7 @@ fn a_lower_min_isr_waits_for_all_brokers_and_clears_the_elr() {
 fn one_broker_without_unclean_elections_ends_them() {
     for safer in ["false", ""] {
         let mut cluster = formed_with(UNCLEAN_LEADER_ELECTION_ENABLE, "true", 3);
-        assert_eq!(entries(&cluster), [("source:unclean.leader.election.enable", "settings")], "a stored format");
+        assert_eq!(stored_state(&cluster), [("source:unclean.leader.election.enable", "settings")], "a stored format");
         start_with(&mut cluster, 2, UNCLEAN_LEADER_ELECTION_ENABLE, safer).unwrap();
         assert_eq!(cluster.image.topic_config("t", UNCLEAN_LEADER_ELECTION_ENABLE), Some("false"));
     }
@@ -111,7 +116,7 @@ fn a_value_from_before_the_upgrade_follows_once_the_settings_agree_with_it() {
         set_for_all(&mut cluster, MIN_INSYNC_REPLICAS, Some("1")).unwrap();
         start_with(&mut cluster, 1, MIN_INSYNC_REPLICAS, setting).unwrap();
         cluster.create(named("t", 1, -1)).unwrap();
-        assert!(entries(&cluster).is_empty());
+        assert!(stored_state(&cluster).is_empty());
         cluster.finalize();
         tick(&mut cluster);
         start_with(&mut cluster, 1, MIN_INSYNC_REPLICAS, "3").unwrap();
@@ -128,7 +133,7 @@ fn another_cleanup_policy_is_refused_unless_an_operator_has_set_one() {
         start_with(&mut cluster, 1, POLICY, accepted).unwrap();
     }
     set_for_all(&mut cluster, POLICY, Some("delete")).unwrap();
-    assert_eq!(entries(&cluster), [("source:log.cleanup.policy", "operator")], "a stored format");
+    assert_eq!(stored_state(&cluster), [("source:log.cleanup.policy", "operator")], "a stored format");
     start_with(&mut cluster, 1, POLICY, "compact").unwrap();
     set_for_all(&mut cluster, POLICY, None).expect_err("the brokers differ");
     start_with(&mut cluster, 2, POLICY, "compact").unwrap();
@@ -167,7 +172,7 @@ fn only_a_capped_topic_grows() {
         [create(&mut cluster, "capped", -1), create(&mut cluster, "chosen", 1), cluster.create_on("placed", &[1])];
     create(&mut cluster, "deleted", -1);
     cluster.request(ControllerRequest::DeleteTopics { topics: vec![TopicRef::Name("deleted".into())] }).unwrap();
-    assert_eq!(entries(&cluster), [(&*format!("capped:{}", ids[0].topic_id), "3")], "a stored format");
+    assert_eq!(stored_state(&cluster), [(&*format!("capped:{}", ids[0].topic_id), "3")], "a stored format");
     for (broker, expected) in [(2, [1, 1, 1]), (3, [3, 1, 1])] {
         cluster.start(broker);
         tick(&mut cluster);
@@ -175,11 +180,12 @@ fn only_a_capped_topic_grows() {
     }
     cluster.alter_isr(ids[0], &[1, 2, 3]).unwrap();
     tick(&mut cluster);
-    assert!(entries(&cluster).is_empty());
+    assert!(stored_state(&cluster).is_empty());
 }
 
 #[test]
 fn an_operators_factor_ends_the_growth_but_a_move_does_not() {
+    // The operator cancels the growth, picks two replicas, or assigns the single replica again.
     for (target, expected) in [(None, 1), (Some(&[1, 2][..]), 2), (Some(&[1][..]), 3)] {
         let mut cluster = Cluster::with_brokers(1);
         let id = create(&mut cluster, "t", -1);

@@ -1,4 +1,8 @@
 //! Tests how the controller records the assignment of replicas to log directories.
+//!
+//! A *stamp* identifies one controller decision, and a broker stores the latest in each log
+//! directory. A directory whose stamp is too old must be a restored copy: it has been *rolled
+//! back*.
 
 use super::stamps::submit;
 use super::*;
@@ -71,6 +75,7 @@ fn a_copy_from_before_an_assignment_counts_as_rolled_back_but_a_power_loss_does_
             (cluster.partition(id).directory_of(broker), cluster.image.cluster.history().stamp().unwrap())
         };
         let (_, newer) = assign(older.offset);
+        // The assignment applies only once the broker has synced a stamp from after its request.
         assert_eq!(assign(older.offset), (Some(first), newer), "it waits, and writes nothing more");
         assert_eq!(assign(newer.offset).0, Some(second));
 

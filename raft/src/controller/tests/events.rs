@@ -7,7 +7,7 @@ use crate::image::events::{
 use crate::record::{Cause, DiskReport, Finding, Observation};
 
 /// The events of the last entry, with their causes.
-fn last(cluster: &Cluster) -> Vec<(Cause, EventDetail)> {
+fn last_events(cluster: &Cluster) -> Vec<(Cause, EventDetail)> {
     let offset = cluster.image.offset;
     let of_entry =
         |(_, event): (u64, &Arc<Event>)| (event.offset == offset).then(|| (event.provenance.cause, event.what.clone()));
@@ -16,11 +16,12 @@ fn last(cluster: &Cluster) -> Vec<(Cause, EventDetail)> {
 
 /// Kinds and causes of the last entry.
 fn kinds(cluster: &Cluster) -> Vec<(Cause, &'static str)> {
-    last(cluster).into_iter().map(|(cause, what)| (cause, what.kind())).collect()
+    last_events(cluster).into_iter().map(|(cause, what)| (cause, what.kind())).collect()
 }
 
-fn transition(happening: &EventDetail) -> (Kind, &PartitionTransition) {
-    match happening {
+/// The kind of a partition event, and the first partition that it lists.
+fn transition(detail: &EventDetail) -> (Kind, &PartitionTransition) {
+    match detail {
         EventDetail::PartitionsChanged { change, partitions } => (*change, &partitions.listed[0]),
         other => panic!("{other:?}"),
     }
@@ -40,7 +41,7 @@ fn each_broker_state_change_produces_an_event_with_its_cause() {
     let (id, epoch) = (NodeId(1), cluster.epochs[&NodeId(1)]);
     cluster.fence(1);
     let cause = Cause::DeclaredDead(FenceReason::ConnectionClosedAndRefused);
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     assert_eq!(happened[0], (cause, EventDetail::BrokerFenced { id, epoch }));
     let (kind, moved) = transition(&happened[1].1);
     assert_eq!((kind, &*moved.topic, moved.partition), (Kind::LeaderElected, "t", 0));
@@ -77,7 +78,7 @@ fn directory_disk_and_isr_changes_produce_events_with_their_causes() {
     let id = cluster.create_on("t", &[1, 2, 3]);
     cluster.controller.heartbeat_connection_closed(NodeId(2), cluster.epochs[&NodeId(2)]);
     cluster.register(2, &[(directory(2, 1), DirectoryState::LogLost)]).expect("registered");
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     let EventDetail::BrokerRegistered { directories, .. } = &happened[0].1 else { panic!("{happened:?}") };
     let changes: Vec<_> = directories.listed.iter().map(|d| (d.id, d.before, d.after)).collect();
     let (online, lost) = (Some(DirectoryState::Online), Some(DirectoryState::LogLost));
@@ -110,7 +111,7 @@ fn directory_disk_and_isr_changes_produce_events_with_their_causes() {
     cluster.heartbeat(3);
     cluster.alter_isr(id, &[1, 3]).expect("grown");
     cluster.alter_isr(id, &[1]).expect("shrunk");
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     assert_eq!(happened[0].0, Cause::IsrProposed { leader: NodeId(1) });
     let (kind, shrunk) = transition(&happened[0].1);
     assert_eq!((kind, &shrunk.isr_before, &shrunk.isr), (Kind::IsrShrunk, &list(&[1, 3]), &list(&[1])));
@@ -172,17 +173,17 @@ fn topic_and_config_changes_produce_events_with_their_causes() {
     let mut topic = named("t", 3, 1);
     topic.configs.insert("retention.ms".into(), Some("5".into()));
     cluster.create(topic).expect("created");
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     let EventDetail::TopicsCreated(topics) = &happened[0].1 else { panic!("{happened:?}") };
     assert_eq!((&*topics.listed[0].topic, topics.listed[0].partitions, happened.len()), ("t", 3, 1));
     let topics = vec![NewPartitions { topic: "t".into(), count: 5, assignments: None }];
     let request = CreatePartitionsRequest { topics, validate_only: false };
     cluster.request(ControllerRequest::CreatePartitions(request)).expect("grown");
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     let EventDetail::PartitionsAdded(topics) = &happened[0].1 else { panic!("{happened:?}") };
     assert_eq!((happened[0].0, topics.listed[0].partitions), (Cause::PartitionsRequested, 2));
     cluster.set_config(ConfigResource::topic("t"), "retention.ms", ConfigOp::Set("7".into())).expect("set");
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     let EventDetail::ConfigsChanged(configs) = &happened[0].1 else { panic!("{happened:?}") };
     let (before, after) = (ConfigValue::Set("5".into()), ConfigValue::Set("7".into()));
     assert_eq!((&configs.listed[0].before, &configs.listed[0].after), (&before, &after));
@@ -208,7 +209,7 @@ fn a_broker_of_many_partitions_is_fenced_in_a_handful_of_events() {
     cluster.create(named("t", 900, 2)).expect("created");
     let before = cluster.image.clone();
     cluster.fence(1);
-    let happened = last(&cluster);
+    let happened = last_events(&cluster);
     assert_eq!(happened.len(), 3, "the fence, elections, ISRs: {happened:?}");
     let mut total = 0;
     for (_, what) in &happened[1..] {
@@ -252,6 +253,8 @@ fn decisions_of_one_batch_keep_their_causes() {
     assert_eq!((provenance.controller, provenance.term, provenance.unix_ms), (NodeId(7), 9, 1234));
 }
 
+/// An *observation* is a finding of the failure detector. It becomes an event, and changes nothing
+/// else.
 #[test]
 fn observations_are_written_before_a_decision_and_do_not_change_it() {
     let mut cluster = Cluster::with_brokers(2);

@@ -1,5 +1,5 @@
-//! Random histories: whatever brokers, operators and failures do, the invariants hold after every
-//! entry.
+//! A property test of the controller: whatever brokers, operators and failures do, the invariants
+//! of partitions and brokers hold after every step.
 
 use super::*;
 use crate::image::{read_snapshot, write_snapshot};
@@ -19,9 +19,11 @@ enum Step {
     Fence {
         broker: i32,
     },
+    /// A broker requests a controlled shutdown.
     Leave {
         broker: i32,
     },
+    /// A heartbeat reports the state of a broker's disk.
     Stall {
         broker: i32,
         stalled: bool,
@@ -88,6 +90,8 @@ enum Step {
     },
 }
 
+/// A restarted broker's log directory: intact, reported as having lost records, replaced, or
+/// failed.
 #[derive(Clone, Copy, Debug)]
 enum Disk {
     Kept,
@@ -144,6 +148,7 @@ type Holders = BTreeMap<TopicIdPartition, ReplicaList>;
 
 struct History {
     cluster: Cluster,
+    /// How often each broker's disk has been replaced, which determines its directory id.
     disks: BTreeMap<i32, u8>,
     holders: Holders,
     unclean_requested: bool,
@@ -168,6 +173,7 @@ impl History {
         directory(broker, self.disks.get(&broker).copied().unwrap_or(0))
     }
 
+    /// Removes the replicas whose records `step` destroys from the holders.
     fn lose_data(&mut self, step: &Step) {
         let broker = match step {
             Step::Start { broker, disk: Disk::Lost | Disk::Wiped } => *broker,
@@ -195,8 +201,8 @@ impl History {
 
     fn replica_of(&self, broker: i32, pick: &prop::sample::Index) -> Option<TopicIdPartition> {
         let all = self.cluster.image.topics.partitions();
-        let its: Vec<_> = all.filter(|(_, p)| p.replicas.contains(&NodeId(broker))).map(|(id, _)| id).collect();
-        (!its.is_empty()).then(|| *pick.get(&its))
+        let hosted: Vec<_> = all.filter(|(_, p)| p.replicas.contains(&NodeId(broker))).map(|(id, _)| id).collect();
+        (!hosted.is_empty()).then(|| *pick.get(&hosted))
     }
 
     fn would_be_accepted(&self, step: &Step, broker: i32) -> bool {
@@ -422,16 +428,24 @@ impl History {
     ) {
         let topic = image.topics.by_id(id.topic_id).expect("it has partitions").name.clone();
         let min_isr = image.min_isr(&topic, partition.replication_factor());
-        let enabled = image.topic_config(&topic, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");
+        let unclean_enabled = image.topic_config(&topic, UNCLEAN_LEADER_ELECTION_ENABLE) == Some("true");
         let holders = self.holders.entry(id).or_insert_with(|| partition.isr.clone());
         // A removed replica deletes its log.
         holders.retain(|r| partition.replicas.contains(r));
         let new_leader = old.is_some_and(|old| old.leader_epoch != partition.leader_epoch) && partition.has_leader();
         if new_leader && !holders.contains(&partition.leader) {
-            assert!(enabled || self.unclean_requested, "{id}: {} leads without holding everything", partition.leader);
+            assert!(
+                unclean_enabled || self.unclean_requested,
+                "{id}: {} leads without holding everything",
+                partition.leader
+            );
             assert_eq!(partition.recovery_state, LeaderRecoveryState::Recovering, "{id}: not marked as recovering");
         }
-        if new_leader && (enabled || self.unclean_requested) && partition.isr.len() == 1 && partition.elr.is_empty() {
+        if new_leader
+            && (unclean_enabled || self.unclean_requested)
+            && partition.isr.len() == 1
+            && partition.elr.is_empty()
+        {
             // The new leader's log now defines the history.
             *holders = ReplicaList::from([partition.leader]);
         }
@@ -445,8 +459,8 @@ impl History {
         // Previous members with complete logs stay in the ISR or ELR, up to min ISR.
         let Some(old) = old else { return };
         let counted = partition.isr.len() + partition.elr.len();
-        let still = old.isr.iter().chain(&old.elr).filter(|r| holders.contains(r)).count();
-        let needed = still.min(min_isr);
+        let still_complete = old.isr.iter().chain(&old.elr).filter(|r| holders.contains(r)).count();
+        let needed = still_complete.min(min_isr);
         assert!(counted >= needed, "{id}: {counted} count, {holders:?} hold everything, {min_isr} needed");
     }
 }

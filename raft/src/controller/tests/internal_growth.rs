@@ -1,4 +1,4 @@
-//! Internal topics gain replicas as brokers join.
+//! Tests how the controller adds replicas to internal topics as brokers join.
 
 use super::*;
 

@@ -38,6 +38,7 @@ impl Cluster {
         self.request(ControllerRequest::RebalanceLeaders).expect("the first tick");
     }
 
+    /// The number of partitions that broker `id` leads or has an ISR member of.
     fn places_of(&self, id: i32) -> usize {
         self.image.topics.partitions().filter(|(_, p)| p.leader == NodeId(id) || p.isr.contains(&NodeId(id))).count()
     }
@@ -107,7 +108,7 @@ fn a_split_decision_ends_with_the_brokers_record_and_equals_the_whole_one() {
 
 #[test]
 fn a_split_decision_is_made_again_after_a_failover_at_any_entry() {
-    let sets = |cluster: &Cluster| -> Vec<_> {
+    let partition_states = |cluster: &Cluster| -> Vec<_> {
         let partitions = cluster.image.topics.partitions();
         partitions.map(|(_, p)| (p.leader, p.isr.clone(), p.elr.clone(), p.directories.clone())).collect()
     };
@@ -126,7 +127,7 @@ fn a_split_decision_is_made_again_after_a_failover_at_any_entry() {
             cluster.fail_over();
             let request = removal(&mut cluster);
             cluster.request(request.clone()).expect("accepted");
-            assert_eq!(sets(&cluster), sets(&whole), "{request:?} after {written} entries");
+            assert_eq!(partition_states(&cluster), partition_states(&whole), "{request:?} after {written} entries");
         }
     }
 }

@@ -86,6 +86,7 @@ impl Fixture {
         }
     }
 
+    /// Elects `leader` as an operator does by naming it.
     fn choose(&mut self, leader: i32) -> Result<(), ControllerError> {
         self.command(ElectionCommand::Choose { partition: self.id, leader: NodeId(leader) })
     }
@@ -98,6 +99,7 @@ impl Fixture {
         }
     }
 
+    /// Imitates `rookery quorum recover`, after which no replica is known to be complete.
     fn begin_recovery(&mut self) {
         let mut change = PartitionChange::new(self.id.topic_id, 0, self.state().partition_epoch.next());
         change.elr = Some(list(&[]));
@@ -111,6 +113,8 @@ fn log(end: i64, high_watermark: i64) -> LogSummary {
     log_with(end, high_watermark, &[(0, 0)])
 }
 
+/// The summary of a log from offset 0 to `end`. `epochs` lists each leader epoch with its first
+/// offset.
 fn log_with(end: i64, high_watermark: i64, epochs: &[(i32, i64)]) -> LogSummary {
     LogSummary::new(0..end, high_watermark, epochs.iter().map(|(epoch, first)| (LeaderEpoch(*epoch), *first)))
 }
@@ -119,6 +123,7 @@ fn log_with(end: i64, high_watermark: i64, epochs: &[(i32, i64)]) -> LogSummary 
 fn complete_reports_elect_the_most_complete_log_at_once() {
     let stale_tail = log_with(40, 10, &[(0, 0), (1, 10)]);
     let replaced_epoch = log_with(30, 30, &[(0, 0), (2, 10)]);
+    // The logs of brokers 1 to 3, and the expected leader and ELR.
     for (logs, leader, elr) in [
         ([log(30, 30), log(30, 30), log(30, 30)], 2, &[3][..]),
         ([log(30, 30), log(10, 10), log(30, 10)], 3, &[]),
@@ -181,6 +186,7 @@ fn failovers_single_replicas_and_older_clusters_need_no_report() {
     let mut fixture = Fixture::new(&[1, 2, 3]);
     fixture.cluster.fence(1);
     assert_eq!(fixture.leader(), Some(2));
+    // A controller that does not compare logs, as in earlier releases.
     let mut released = Fixture::new(&[1, 2, 3]);
     released.cluster.controller = Controller::new(ControllerConfig::default(), [8; 32]);
     released.cluster.controller.activate(2, &released.cluster.image, Duration::ZERO);
@@ -231,13 +237,13 @@ fn outdated_and_invalid_reports_do_not_count() {
 #[test]
 fn without_a_complete_member_only_an_unclean_election_takes_the_best_log() {
     let logs = [log(30, 30), log_with(40, 10, &[(0, 0), (1, 10)]), log(20, 20)];
-    let ways: [&dyn Fn(&mut Fixture); 4] = [
+    let ways_to_accept_loss: [&dyn Fn(&mut Fixture); 4] = [
         &|fixture| assert_eq!(fixture.elect(ElectionRequest::Unclean), Ok(1)),
         &|fixture| fixture.set(UNCLEAN_LEADER_ELECTION_ENABLE, "true"),
         &|fixture| assert!(fixture.report_with(3, log(20, 20), |report| report.is_restored = true).is_some()),
         &Fixture::begin_recovery,
     ];
-    for accept_loss in ways {
+    for accept_loss in ways_to_accept_loss {
         let mut fixture = Fixture::after_outage(&[1, 2, 3]);
         fixture.report_all(&logs);
         fixture.cluster.now += WAIT_FOR_RUNNING;

@@ -24,6 +24,7 @@ use crate::mirror::*;
 const ALL_TOPICS: &[&str] = &[];
 const FETCHING: WriteMode = WriteMode::Mirrored { is_fetching: true, is_promoting: false };
 
+/// Creates the mirror `m`, which takes over the existing topics in `adopt`.
 fn creation(adopt: &[&str]) -> MirrorCommand {
     let adoption = |topic: &&str| Adoption { topic: (*topic).into(), source_topic_id: None, switch_offsets: vec![7] };
     let spec = MirrorSpec { source: vec!["source:9092".into()], ..Default::default() };
@@ -99,12 +100,14 @@ impl Cluster {
         self.image.mirrors().topic(id.topic_id).map_or(0, |topic| topic.revision)
     }
 
+    /// The command that makes `broker` the mirror's coordinator.
     fn claim(&self, broker: i32) -> MirrorCommand {
         let broker = NodeId(broker);
         let coordinator_epoch = self.coordinator_epoch();
         MirrorCommand::Claim { mirror: "m".into(), coordinator_epoch, broker, broker_epoch: self.epochs[&broker] }
     }
 
+    /// The command by which the current coordinator requests `change`.
     fn coordinated(&self, change: CoordinatorChange) -> MirrorCommand {
         let coordinator_epoch = self.coordinator_epoch();
         MirrorCommand::Coordinator { mirror: "m".into(), coordinator_epoch, changes: vec![change] }

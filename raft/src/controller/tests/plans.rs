@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 fn loads(image: &MetadataImage) -> BTreeMap<i32, (usize, usize)> {
     let mut loads: BTreeMap<i32, (usize, usize)> = image.cluster.brokers().map(|b| (b.id().0, (0, 0))).collect();
     for (_, partition) in image.topics.partitions() {
-        for (at, replica) in partition.replicas.iter().enumerate() {
+        for (position, replica) in partition.replicas.iter().enumerate() {
             let load = loads.entry(replica.0).or_default();
-            *load = (load.0 + 1, load.1 + usize::from(at == 0));
+            *load = (load.0 + 1, load.1 + usize::from(position == 0));
         }
     }
     loads
@@ -65,11 +65,11 @@ fn a_new_broker_gets_its_share_of_every_topic() {
     carry_out(&mut cluster, moves);
     for (name, partitions) in topics {
         let topic = cluster.image.topics.by_name(name).expect("created");
-        let of = |id: i32| topic.iter().filter(|(_, p)| p.replicas.contains(&NodeId(id))).count();
+        let replicas_on = |id: i32| topic.iter().filter(|(_, p)| p.replicas.contains(&NodeId(id))).count();
         let led = |id: i32| topic.iter().filter(|(_, p)| p.replicas.first() == Some(&NodeId(id))).count();
-        for (share, all) in [([1, 2, 3, 4].map(of), partitions * 3), ([1, 2, 3, 4].map(led), partitions)] {
-            let even = usize::try_from(all).expect("few");
-            assert!(share.iter().all(|n| (even / 4..=even.div_ceil(4)).contains(n)), "{name}: {share:?}");
+        for (share, all) in [([1, 2, 3, 4].map(replicas_on), partitions * 3), ([1, 2, 3, 4].map(led), partitions)] {
+            let total = usize::try_from(all).expect("few");
+            assert!(share.iter().all(|n| (total / 4..=total.div_ceil(4)).contains(n)), "{name}: {share:?}");
         }
     }
     let all = loads(&cluster.image);

@@ -3,12 +3,13 @@
 use super::stamps::submit;
 use super::*;
 
-fn mark(cluster: &mut Cluster, id: i32, is_slow: bool) -> Result<(), ControllerError> {
+fn mark_slow(cluster: &mut Cluster, id: i32, is_slow: bool) -> Result<(), ControllerError> {
     let broker = NodeId(id);
     let epoch = cluster.epochs[&broker];
     submit(cluster, ControllerCommand::SlowDisk { broker, epoch, is_slow }).map(drop)
 }
 
+/// Runs the controller's periodic work, which removes slow replicas that are no longer needed.
 fn tick(cluster: &mut Cluster) {
     cluster.now += RELIEF_INTERVAL;
     cluster.request(ControllerRequest::RebalanceLeaders).unwrap();
@@ -17,9 +18,9 @@ fn tick(cluster: &mut Cluster) {
 fn with_slow_leader() -> (Cluster, TopicIdPartition) {
     let mut cluster = Cluster::at_level(FeatureLevel::METADATA_6, 3);
     let id = cluster.create_on("t", &[1, 2, 3]);
-    assert!(matches!(mark(&mut cluster, 1, true), Err(ControllerError::UnsupportedVersion(_))));
+    assert!(matches!(mark_slow(&mut cluster, 1, true), Err(ControllerError::UnsupportedVersion(_))));
     cluster.finalize();
-    mark(&mut cluster, 1, true).unwrap();
+    mark_slow(&mut cluster, 1, true).unwrap();
     assert_eq!((cluster.partition(id).leader, cluster.partition(id).isr), (NodeId(2), list(&[2, 3])));
     (cluster, id)
 }
@@ -38,7 +39,7 @@ fn a_slow_replica_is_in_the_isr_only_while_it_is_needed() {
     tick(&mut cluster);
     assert_eq!(cluster.partition(id).isr, list(&[2, 3]));
 
-    mark(&mut cluster, 1, false).unwrap();
+    mark_slow(&mut cluster, 1, false).unwrap();
     cluster.alter_isr(id, &[1, 2, 3]).unwrap();
     tick(&mut cluster);
     assert_eq!(cluster.partition(id).leader, NodeId(1));
@@ -66,10 +67,10 @@ fn a_second_copy_and_a_reassignment_target_are_not_excluded() {
 #[test]
 fn marks_are_limited_and_end_with_the_registration() {
     let (mut cluster, _) = with_slow_leader();
-    assert!(matches!(mark(&mut cluster, 2, true), Err(ControllerError::PolicyViolation(_))));
+    assert!(matches!(mark_slow(&mut cluster, 2, true), Err(ControllerError::PolicyViolation(_))));
     cluster.now += Duration::from_secs(60);
     cluster.start(1);
     let before = cluster.image.clone();
-    mark(&mut cluster, 2, true).unwrap();
+    mark_slow(&mut cluster, 2, true).unwrap();
     assert!(!MetadataDelta::between(before, &cluster.image).cluster.is_empty(), "leaders must see the mark");
 }

@@ -31,7 +31,8 @@ fn stamp(cluster: &Cluster) -> Option<Stamp> {
     cluster.image.cluster.history().stamp()
 }
 
-/// Registers broker 1 again, and returns the state of its directory.
+/// Registers broker 1 again with the stamp `stored` in its directory, and returns the directory's
+/// state.
 fn restart(cluster: &mut Cluster, stored: Option<Stamp>) -> Result<DirectoryState, ControllerError> {
     cluster.now += Duration::from_secs(60);
     let request =
@@ -40,6 +41,7 @@ fn restart(cluster: &mut Cluster, stored: Option<Stamp>) -> Result<DirectoryStat
     Ok(cluster.image.cluster.broker(NodeId(1)).unwrap().record.directories[0].state)
 }
 
+/// Sends a heartbeat of broker 1, whose image and directory both have the stamp `seen`.
 fn heartbeat(cluster: &mut Cluster, seen: Option<Stamp>) -> Result<(), ControllerError> {
     let request = ControllerRequest::BrokerHeartbeat(BrokerHeartbeatRequest {
         id: NodeId(1),
@@ -95,6 +97,7 @@ fn only_a_disk_that_lacks_a_synced_stamp_counts_as_lost() {
     let recorded = stamp(&cluster);
     heartbeat(&mut cluster, recorded).unwrap();
     assert_eq!(stamp(&cluster), recorded, "an idle cluster writes nothing");
+    // The next registration reuses the incarnation id of the last one.
     cluster.incarnations -= 1;
     assert_eq!(restart(&mut cluster, first), Ok(DirectoryState::Online), "a delayed retry of the same process");
 

@@ -52,6 +52,7 @@ pub(super) fn set(cluster: &mut Cluster, topic: &str, configs: &str) -> Result<(
     }
 }
 
+/// A valid commit that advances the partition's pointer to the offset `end`.
 fn prepare(cluster: &Cluster, partition: TopicIdPartition, end: i64) -> PointerCommit {
     let manifest = ObjectId { generation: cluster.image.next_generation(partition), unique: end.cast_unsigned() };
     PointerCommit {
@@ -90,6 +91,7 @@ fn every_check_of_a_commit_is_needed() {
         (Mutation::PointerMovesBack, |it| it.pointer.manifest.generation = it.previous.unwrap().generation),
         (Mutation::PointerMovesBack, |it| it.pointer.manifest = it.previous.unwrap()),
     ];
+    // Each edit makes the commit invalid, and its mutation disables the check that refuses it.
     for (mutation, edit) in cases {
         let (mut cluster, id) = tiered();
         upload(&mut cluster, id, 10);
@@ -132,6 +134,8 @@ fn an_adopted_manifest_raises_the_leader_epoch_once() {
     }
 }
 
+/// The tiering of a topic is interrupted when it is turned off, or the topic is deleted and
+/// recreated.
 #[test]
 fn an_interruption_removes_pointers_and_fences_earlier_commits() {
     for is_recreated in [false, true] {
@@ -196,6 +200,7 @@ fn a_rehearsal_restores_groups_but_writes_only_after_a_takeover() {
     upload(&mut cluster, id, 10);
 }
 
+/// A restore from the bucket first *reserves* a topic id. A later reservation replaces it.
 #[test]
 fn the_last_reservation_is_restored_above_the_epochs_of_its_source() {
     let (mut cluster, _) = tiered();

@@ -1,4 +1,4 @@
-//! The rules for topics, and the protection against deletion.
+//! Tests how the controller enforces the `topic.rules.*` configs and `deletion.protection.enable`.
 
 use super::tiering::{CLAIM, send, set};
 use super::*;
@@ -25,7 +25,7 @@ fn configured(name: &str, configs: &str) -> NewTopic {
 
 /// The rule that refused a request, or nothing if it succeeded.
 #[track_caller]
-fn rule<T>(result: Result<T, ControllerError>) -> String {
+fn refusing_rule<T>(result: Result<T, ControllerError>) -> String {
     let Err(error) = result else { return String::new() };
     assert!(is_refusal(&error), "{error:?}");
     error.to_string().split_once('=').unwrap().0.to_owned()
@@ -102,8 +102,8 @@ fn a_new_topic_must_meet_every_rule_also_in_a_dry_run() {
         else {
             panic!("no results for {topic:?}")
         };
-        assert_eq!(rule(results.remove(0)), expected, "{topic:?}");
-        assert_eq!(rule(cluster.create(topic.clone())), expected, "{topic:?}");
+        assert_eq!(refusing_rule(results.remove(0)), expected, "{topic:?}");
+        assert_eq!(refusing_rule(cluster.create(topic.clone())), expected, "{topic:?}");
         assert_eq!(cluster.image.topics.by_name(&topic.name).is_some(), expected.is_empty(), "{topic:?}");
     }
     assert!(!is_refusal(&cluster.create(named("logs", i32::MAX, 3)).unwrap_err()), "the limit of one request");
@@ -121,8 +121,8 @@ fn an_older_topic_can_change_unless_it_moves_further_outside_a_rule() {
     assert!(matches!(cluster.create(named("old", 1, 1)), Err(ControllerError::TopicAlreadyExists(_))));
     cluster.grow_to("old", 2, false).unwrap();
     for validate_only in [true, false] {
-        assert_eq!(rule(cluster.grow_to("old", 3, validate_only)), MAX_PARTITIONS);
-        assert_eq!(rule(cluster.replace_configs(&old, "retention.ms=91d", validate_only)), MAX_RETENTION_MS);
+        assert_eq!(refusing_rule(cluster.grow_to("old", 3, validate_only)), MAX_PARTITIONS);
+        assert_eq!(refusing_rule(cluster.replace_configs(&old, "retention.ms=91d", validate_only)), MAX_RETENTION_MS);
         cluster.replace_configs(&old, "retention.ms=90d compression.type=lz4", validate_only).unwrap();
     }
     for (change, expected) in [
@@ -133,7 +133,7 @@ fn an_older_topic_can_change_unless_it_moves_further_outside_a_rule() {
         ("cleanup.policy=compact", ""),
         ("cleanup.policy", MAX_RETENTION_MS),
     ] {
-        assert_eq!(rule(cluster.change_config(&old, change)), expected, "{change}");
+        assert_eq!(refusing_rule(cluster.change_config(&old, change)), expected, "{change}");
     }
     for target in [Some(&[2][..]), Some(&[1, 2][..]), None] {
         cluster.move_to(id, target).unwrap();
@@ -144,10 +144,10 @@ fn an_older_topic_can_change_unless_it_moves_further_outside_a_rule() {
 fn a_reassignment_cannot_lower_the_replication_factor_below_the_rule() {
     let mut cluster = with_rules(&format!("{MIN_REPLICATION_FACTOR}=2"));
     let id = cluster.create_on("t", &[1, 2, 3]);
-    assert_eq!(rule(cluster.move_to(id, Some(&[1]))), MIN_REPLICATION_FACTOR);
+    assert_eq!(refusing_rule(cluster.move_to(id, Some(&[1]))), MIN_REPLICATION_FACTOR);
     cluster.move_to(id, Some(&[1, 2])).unwrap();
     cluster.move_to(id, Some(&[1, 3])).unwrap();
-    assert_eq!(rule(cluster.move_to(id, Some(&[3]))), MIN_REPLICATION_FACTOR, "while a reassignment runs");
+    assert_eq!(refusing_rule(cluster.move_to(id, Some(&[3]))), MIN_REPLICATION_FACTOR, "while a reassignment runs");
     cluster.move_to(id, None).unwrap();
     let internal = cluster.create_on("__consumer_offsets", &[1, 2]);
     cluster.move_to(internal, Some(&[1])).unwrap();
@@ -160,8 +160,8 @@ fn a_topic_cannot_fall_back_to_a_default_that_breaks_a_rule() {
     assert!(refusal.starts_with(MAX_RETENTION_BYTES) && refusal.contains("must set its own"), "{refusal}");
     cluster.create(configured("t", "retention.bytes=1GiB")).unwrap();
     let topic = ConfigResource::topic("t");
-    assert_eq!(rule(cluster.change_config(&topic, "retention.bytes")), MAX_RETENTION_BYTES);
-    assert_eq!(rule(cluster.replace_configs(&topic, "", false)), MAX_RETENTION_BYTES);
+    assert_eq!(refusing_rule(cluster.change_config(&topic, "retention.bytes")), MAX_RETENTION_BYTES);
+    assert_eq!(refusing_rule(cluster.replace_configs(&topic, "", false)), MAX_RETENTION_BYTES);
     set(&mut cluster, "", "log.retention.bytes=1MiB").unwrap();
     cluster.change_config(&topic, "retention.bytes").unwrap();
 }
@@ -173,25 +173,25 @@ fn a_default_cannot_move_outside_a_rule() {
     request.features.extend([retention_defaults::declare("log.retention.ms", -1)]);
     cluster.request(ControllerRequest::RegisterBroker(request)).unwrap();
     cluster.create(named("t", 1, 3)).unwrap();
-    let (all, one) = (ConfigResource::cluster(), ConfigResource::broker(NodeId(4)));
-    assert_eq!(rule(cluster.replace_configs(&all, RETENTION, true)), MAX_RETENTION_MS);
+    let (all_brokers, broker_4) = (ConfigResource::cluster(), ConfigResource::broker(NodeId(4)));
+    assert_eq!(refusing_rule(cluster.replace_configs(&all_brokers, RETENTION, true)), MAX_RETENTION_MS);
     for (resource, change, expected) in [
-        (&all, "log.retention.ms=31d", MAX_RETENTION_MS),
-        (&all, "log.retention.ms=1m", MIN_RETENTION_MS),
-        (&one, "log.retention.ms=31d", MAX_RETENTION_MS),
-        (&one, "log.retention.ms=1m", MIN_RETENTION_MS),
-        (&all, "log.cleanup.policy=", MAX_RETENTION_MS),
+        (&all_brokers, "log.retention.ms=31d", MAX_RETENTION_MS),
+        (&all_brokers, "log.retention.ms=1m", MIN_RETENTION_MS),
+        (&broker_4, "log.retention.ms=31d", MAX_RETENTION_MS),
+        (&broker_4, "log.retention.ms=1m", MIN_RETENTION_MS),
+        (&all_brokers, "log.cleanup.policy=", MAX_RETENTION_MS),
         // The static default of broker 4 would apply.
-        (&all, "log.retention.ms", MAX_RETENTION_MS),
-        (&one, "log.retention.ms=2d", ""),
-        (&all, "log.retention.ms", ""),
-        (&one, "log.retention.ms", MAX_RETENTION_MS),
-        (&all, "log.cleanup.policy=compact", ""),
+        (&all_brokers, "log.retention.ms", MAX_RETENTION_MS),
+        (&broker_4, "log.retention.ms=2d", ""),
+        (&all_brokers, "log.retention.ms", ""),
+        (&broker_4, "log.retention.ms", MAX_RETENTION_MS),
+        (&all_brokers, "log.cleanup.policy=compact", ""),
     ] {
-        assert_eq!(rule(cluster.change_config(resource, change)), expected, "{resource:?} {change}");
+        assert_eq!(refusing_rule(cluster.change_config(resource, change)), expected, "{resource:?} {change}");
     }
     set(&mut cluster, "t", "retention.ms=1").unwrap();
-    assert_eq!(rule(cluster.change_config(&all, "log.cleanup.policy")), MIN_RETENTION_MS);
+    assert_eq!(refusing_rule(cluster.change_config(&all_brokers, "log.cleanup.policy")), MIN_RETENTION_MS);
     set(&mut cluster, "", &format!("log.retention.ms=90d {MAX_RETENTION_MS}=-1")).unwrap();
 }
 
@@ -236,7 +236,7 @@ fn rules_and_protection_need_a_level_that_every_controller_enforces() {
 
     cluster.controller = Controller::new(ControllerConfig::default(), [8; 32]);
     cluster.controller.activate(2, &cluster.image, cluster.now);
-    assert_eq!(rule(cluster.create(named("u", 2, 1))), MAX_PARTITIONS);
+    assert_eq!(refusing_rule(cluster.create(named("u", 2, 1))), MAX_PARTITIONS);
 }
 
 #[test]

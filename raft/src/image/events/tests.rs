@@ -98,6 +98,7 @@ fn an_event_of_a_newer_build_and_a_gap_are_refused() {
     .encode(&mut event);
     let event = event.into_inner();
     bytes.extend(&event);
+    // The event's kind (11, `TopicsDeleted`) precedes the two bytes of its empty list.
     let tag = bytes.len() - 3;
     assert_eq!(bytes[tag], 11);
     bytes[tag] = 99;
@@ -105,6 +106,7 @@ fn an_event_of_a_newer_build_and_a_gap_are_refused() {
     assert_eq!(decoded, Err(RecordError::UnknownValue { what: "event", value: 99 }));
 
     let mut image = MetadataImage::default();
+    // Event 5 is missing.
     for n in [4, 6] {
         let event = Event::decode(&mut crate::record::Decoder::new(&event)).expect("own bytes");
         image.events.events.insert_mut(n, Arc::new(event));

@@ -66,6 +66,7 @@ fn read(disk: &MemoryDisk) -> Result<StoredMetadata, RecoveryError> {
     StoredMetadata::read(&mut disk.open(), &MemorySnapshots::default())
 }
 
+/// A rewrite for a quorum whose only voter is `BROKER`.
 fn sole_voter() -> Rewrite {
     let id = QuorumNodeId { node_id: BROKER, directory_id: DirectoryId::random() };
     Rewrite::new(vec![Voter { id, address: "new:1".into() }], TermId(1))
@@ -163,7 +164,7 @@ fn at_level(leader_epoch: i32, feature: FeatureLevel, has_mirror: bool) -> Store
     StoredMetadata::of_image(Arc::new(image))
 }
 
-fn first_epoch(image: &MetadataImage) -> i32 {
+fn first_leader_epoch(image: &MetadataImage) -> i32 {
     image.topics.partitions().next().unwrap().1.leader_epoch.0
 }
 
@@ -175,17 +176,20 @@ fn only_a_mirror_that_reserves_epochs_adds_headroom() {
         (FeatureLevel::METADATA_8, true, 11_000_000),
     ] {
         let image = rewritten(&sole_voter(), &at_level(7, feature, has_mirror)).unwrap().image;
-        assert_eq!((first_epoch(&image), image.topics.epoch_floors.of("a lost topic").0), (expected, expected));
+        assert_eq!((first_leader_epoch(&image), image.topics.epoch_floors.of("a lost topic").0), (expected, expected));
     }
     // The restore point predates the mirror.
     let newest = Some(at_level(7, FeatureLevel::METADATA_8, true).image);
-    assert_eq!(first_epoch(&restored(&restore_point(), BucketRestore { newest, ..Default::default() })), 16_000_000);
+    assert_eq!(
+        first_leader_epoch(&restored(&restore_point(), BucketRestore { newest, ..Default::default() })),
+        16_000_000
+    );
 }
 
 #[test]
 fn headroom_beyond_the_last_epoch_is_refused_and_never_wraps() {
     let recover = |epoch| rewritten(&sole_voter(), &at_level(epoch, FeatureLevel::METADATA_8, true));
-    assert_eq!(first_epoch(&recover(2_136_500_000).unwrap().image), 2_147_000_000);
+    assert_eq!(first_leader_epoch(&recover(2_136_500_000).unwrap().image), 2_147_000_000);
     for epoch in [2_136_500_001, i32::MAX - MIRROR_EPOCH_HEADROOM + 1, i32::MAX - 1] {
         assert!(recover(epoch).unwrap_err().to_string().contains("exhausted"), "{epoch}");
     }

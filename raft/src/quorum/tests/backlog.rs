@@ -32,6 +32,7 @@ fn a_heartbeat_overtakes_large_decisions_and_other_requests_keep_their_order() {
             order.lock().push(position);
         }))
         .await;
+        // Only the first request, which was already being decided, finishes before the heartbeat.
         assert_eq!(*order.lock(), [0, 4, 1, 2, 3]);
         assert_eq!(value_of(&voter.image()), Some(3));
     });

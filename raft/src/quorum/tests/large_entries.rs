@@ -4,6 +4,7 @@ use super::*;
 use crate::controller::ControllerError;
 use crate::record::{ConfigResourceType, MetadataRecord, encode_records};
 
+/// The largest node-to-node frame that earlier releases accept.
 const RELEASED_FRAME_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 60_000;
 /// This many values exceed a frame of earlier releases.

@@ -11,6 +11,7 @@ use crate::quorum::wire::AppendReply;
 use crate::record::FeatureRange;
 use openraft::EntryPayload;
 
+// Hex encodings of the values that the functions below return.
 const CLUSTER: &str = "000000000000000000000000000000cc";
 const NODE: &str = "00000002 000000000000000000000000000000dd";
 const ADDRESS: &str = "00000003 683a39";

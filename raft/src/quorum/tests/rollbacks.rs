@@ -1,4 +1,9 @@
-//! Voters that return with an older copy of their disk: the restart poll, and forks of the log.
+//! Tests quorum voters that are *rolled back*: they return with an older copy of their disk.
+//!
+//! A restarted voter first *polls* the others for their terms and logs, since it may have forgotten
+//! votes and entries. If a majority still commits without such entries, the log *forks*. Nodes
+//! detect that by their *stamps*, which identify a controller decision and the log before it, and
+//! `exclusion` reports why a node stays out.
 
 use super::*;
 use crate::history::Ancestry;
@@ -18,7 +23,7 @@ fn simulate_and_mutate<F: Future<Output = ()>>(mutation: Mutation, expected: &st
     assert!(message.contains(expected), "{message}");
 }
 
-async fn pass(seconds: u64) {
+async fn sleep_seconds(seconds: u64) {
     Rt::sleep(Duration::from_secs(seconds)).await;
 }
 
@@ -42,7 +47,7 @@ impl Cluster {
     async fn settled(tune: fn(&mut QuorumConfig)) -> Self {
         let cluster = Self::formed_with(3, tune).await;
         cluster.write(1).await;
-        pass(2).await;
+        sleep_seconds(2).await;
         cluster
     }
 
@@ -79,7 +84,7 @@ impl Cluster {
             self.write(value).await;
         }
         self.drop_requests(|_, _, _| false);
-        pass(1).await;
+        sleep_seconds(1).await;
     }
 
     /// Nodes 1 and 2 commit `values` without node 3. Then all stop, and node 2 is rolled back.
@@ -126,9 +131,9 @@ fn a_rolled_back_and_a_lagging_voter_wait_for_the_complete_one() {
         let mut cluster = Cluster::settled(|_| ()).await;
         cluster.commit_and_forget([2]).await;
         cluster.start(2).await;
-        pass(20).await;
+        sleep_seconds(20).await;
         cluster.start(3).await;
-        pass(4).await;
+        sleep_seconds(4).await;
         cluster.start(1).await;
         cluster.assert_leader_has(2).await;
         cluster.agree(2).await;
@@ -142,7 +147,7 @@ fn a_restarted_voter_supports_no_candidate_that_lacks_a_reported_log() {
         cluster.commit_and_forget([2]).await;
         cluster.drop_requests(|from, to, request| [from, to].contains(&1) && !matches!(request, Request::Poll(..)));
         cluster.start_all(&[1, 2, 3]).await;
-        pass(20).await;
+        sleep_seconds(20).await;
         let report = cluster.voter(2).exclusion();
         cluster.drop_requests(|_, _, _| false);
         cluster.assert_leader_has(2).await;
@@ -160,9 +165,9 @@ fn a_rolled_back_voter_neither_follows_a_deposed_leader_nor_votes_twice() {
         cluster.cut_off(old);
         let new = cluster.next_active(old, 0).await;
         cluster.write(2).await;
-        let restored = 6 - old - new;
+        let restored = 6 - old - new; // the third voter
         cluster.roll_back(restored, &copies[restored as usize - 1]).await;
-        pass(1).await;
+        sleep_seconds(1).await;
         cluster
             .drop_requests(move |from, to, request| [from, to].contains(&new) && !matches!(request, Request::Poll(..)));
         cluster.restore_links();
@@ -377,7 +382,7 @@ fn a_running_observer_and_standby_keep_their_history_until_it_returns() {
             cluster.write(value).await;
         }
         cluster.until("both follow", || (values() == [Some(9); 2]).then_some(())).await;
-        pass(2).await;
+        sleep_seconds(2).await;
         let newer = cluster.copy(1);
 
         cluster.roll_back(1, &older).await;
@@ -385,7 +390,7 @@ fn a_running_observer_and_standby_keep_their_history_until_it_returns() {
         for value in 10..=last {
             cluster.write(value).await;
         }
-        pass(10).await;
+        sleep_seconds(10).await;
         assert_eq!(values(), [Some(9); 2], "it applied another history");
         let stamp = observer.image().cluster.history().stamp().expect("has one").to_string();
         for report in [observer.exclusion(), standby.exclusion()] {
@@ -429,7 +434,7 @@ fn an_observer_leaves_a_history_only_if_that_lacks_the_stamp_of_its_store() {
 
             cluster.roll_back(1, &newer).await;
             cluster.start(1).await;
-            pass(5).await;
+            sleep_seconds(5).await;
             assert_eq!(values(), [Some(30), Some(20)]);
 
             // A recovery supersedes the other history.

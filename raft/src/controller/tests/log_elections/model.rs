@@ -41,6 +41,7 @@ impl Disk {
         LogSummary::new(self.start as i64..self.records.len() as i64, self.high_watermark as i64, epochs)
     }
 
+    /// The length of the common prefix of this log and `records`.
     fn shared_with(&self, records: &[LeaderEpoch]) -> usize {
         self.records.iter().zip(records).take_while(|(ours, theirs)| ours == theirs).count()
     }
@@ -49,9 +50,11 @@ impl Disk {
 #[derive(Default)]
 struct Node {
     disk: Disk,
+    /// The disk as it was at each crash. A rollback restores one of them.
     snapshots: Vec<Disk>,
     is_down: bool,
     has_been_in_isr: bool,
+    /// The leader epoch of its last fetch.
     fetched_in: Option<LeaderEpoch>,
 }
 
@@ -116,6 +119,8 @@ impl World {
         Ok(())
     }
 
+    /// An operator forces the election of `id`. Only records below its high watermark stay
+    /// committed.
     fn choose(&mut self, id: i32) {
         self.fixture.choose(id).unwrap();
         self.fixture.cluster.alter_isr(self.fixture.id, &[id]).unwrap();
@@ -150,6 +155,7 @@ impl World {
         self.node(id).fetched_in = Some(state.leader_epoch);
         let disk = &mut self.node(id).disk;
         let mut end = disk.shared_with(&source.records);
+        // The follower cannot continue its log, and starts again at the leader's log start.
         if end < source.start.max(disk.start) || disk.start > committed {
             end = source.start;
             *disk = Disk { records: Vec::new(), start: end, known_from: end, high_watermark: end };
@@ -196,6 +202,7 @@ impl World {
         let disks = || self.nodes.values().map(|node| &node.disk);
         let deleted = disks().map(|disk| disk.start).max().unwrap();
         let has_records_below = |end: usize| end <= deleted.max(self.nodes[&leader].disk.shared_with(&self.committed));
+        // A high watermark from before the last unclean election guarantees nothing.
         let mut current = disks().filter(|disk| disk.records[..disk.high_watermark].last().copied() >= unclean_epoch);
         check(current.all(|disk| has_records_below(disk.high_watermark)), "high_watermark")?;
         check(has_records_below(self.committed.len()) || !has_intact_member || has_divergent_tail, "rollback")

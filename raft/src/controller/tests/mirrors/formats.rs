@@ -1,4 +1,5 @@
-//! Checks that mirror records keep their stored bytes, and that the largest ones fit into an entry.
+//! Checks that the metadata records of cluster mirroring keep their stored bytes, and that the
+//! largest ones fit into an entry.
 
 use super::*;
 use crate::limits::{COMMAND_BYTES_MAX, DECISION_BYTES_MAX};
@@ -10,6 +11,7 @@ use crate::record::{decode_records, encode_records};
 const ID: TopicIdPartition =
     TopicIdPartition { topic_id: TopicId(Uuid::from_bytes(*b"0123456789abcdef")), partition: 1 };
 
+/// Asserts that `record` is stored as the MessagePack `payload`, and is decoded from it.
 fn assert_record(record: MirrorRecord, payload: &[u8]) {
     let record = MetadataRecord::from(record);
     let length = payload.len() as u8;

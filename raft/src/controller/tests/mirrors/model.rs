@@ -1,4 +1,5 @@
-//! Random commands, some delayed, while brokers fail and controllers lose the end of a batch.
+//! A model test of cluster mirroring in the controller: random commands, some delayed, while
+//! brokers fail and controllers lose the end of a batch.
 //!
 //! The assertions refer to the numbered invariants of `crate::mirror`.
 
@@ -57,6 +58,7 @@ fn is_mirrored(mode: WriteMode) -> bool {
     matches!(mode, WriteMode::Mirrored { .. } | WriteMode::Switching)
 }
 
+/// The topics of one promotion switch together. Only a failover takes a topic out of it.
 fn check_promotions(before: &MetadataImage, after: &MetadataImage, command: &MirrorCommand) {
     let state = |id: &TopicId| &after.mirrors().topic(*id).unwrap().state;
     let mut sets = before.mirrors().promotions("m");
@@ -74,6 +76,8 @@ fn check_promotions(before: &MetadataImage, after: &MetadataImage, command: &Mir
     }
 }
 
+/// An attach reopens the mirror, changes only finished topics that it names, and keeps their switch
+/// offsets.
 fn check_attachment(before: &MetadataImage, after: &MetadataImage, command: &MirrorCommand) {
     let MirrorCommand::Attach { revisions, .. } = command else { return };
     assert_ne!(after.mirrors().get("m").unwrap().phase, MirrorPhase::Closed, "invariant 8");
@@ -96,6 +100,7 @@ struct Model {
 }
 
 impl Model {
+    /// A leader epoch is mirrored or writable throughout, and the history lists the mirrored ones.
     fn check_epochs(&mut self, image: &MetadataImage) {
         for (id, partition) in image.topics.partitions().filter(|(_, partition)| partition.has_leader()) {
             let now = is_mirrored(image.write_mode(id));
@@ -171,6 +176,7 @@ fn random_histories_keep_the_invariants_after_every_entry() {
             }
             model.check_epochs(&cluster.image);
             sent.push(random_command(&cluster, random));
+            // Sometimes an earlier command arrives instead of the newest.
             let window = if random.random_bool(0.2) { 30 } else { 1 };
             let command = pick(random, &sent[sent.len().saturating_sub(window)..]);
             let is_complete = random.random_bool(0.8);
@@ -188,6 +194,7 @@ fn random_histories_keep_the_invariants_after_every_entry() {
         // Also compares the image with its snapshot.
         cluster.send(MirrorCommand::Leader { broker: NodeId(1), reports: Vec::new() }).unwrap();
     }
+    // The runs have reached every state of a mirrored topic.
     assert_eq!(states.len(), 11, "{states:?}");
 }
 

@@ -1,4 +1,4 @@
-//! A mirror obeys the rules for topics, and the protection against deletion.
+//! Tests that a cluster mirror obeys the `topic.rules.*` configs and `deletion.protection.enable`.
 
 use super::super::topic_rules::PROTECTED;
 use super::*;

@@ -1,4 +1,7 @@
 //! Tests the SCRAM users that a mirror copies from its source, or that an operator imports.
+//!
+//! A *mark* (`CopiedEntry`) records in the metadata what the mirror knows of a user: that it copied
+//! it, that both clusters have it, or that an operator revoked it here.
 
 use super::*;
 use crate::controller::security_control::{
@@ -20,7 +23,7 @@ fn user(name: &str, password: u8) -> ScramUser {
     ScramUser { name: name.into(), credentials, is_pair: false }
 }
 
-fn setting(users: bool) -> MirrorCommand {
+fn set_copy_users(users: bool) -> MirrorCommand {
     let spec = MirrorSpec { source: vec!["source:9092".into()], users, ..Default::default() };
     MirrorCommand::Alter { mirror: "m".into(), spec }
 }
@@ -36,10 +39,10 @@ fn removal(name: &str) -> SecurityCommand {
 impl Cluster {
     fn copying_users() -> Self {
         let (mut cluster, _) = Self::mirroring_at_level_7();
-        assert!(cluster.send(setting(true)).unwrap_err().contains("finalize-upgrade"));
+        assert!(cluster.send(set_copy_users(true)).unwrap_err().contains("finalize-upgrade"));
         assert!(submit(&mut cluster, ControllerCommand::Security(SecurityCommand::ImportUsers(Vec::new()))).is_err());
         cluster.finalize();
-        cluster.send(setting(true)).unwrap();
+        cluster.send(set_copy_users(true)).unwrap();
         cluster
     }
 
@@ -55,6 +58,7 @@ impl Cluster {
         }
     }
 
+    /// The password number behind each of the user's credentials.
     fn passwords(&self, name: &str) -> Vec<u8> {
         ScramUser::stored(&self.image, name).credentials.iter().map(|it| it.stored_key[0]).collect()
     }
@@ -88,7 +92,7 @@ fn a_copied_user_follows_its_source_until_it_is_changed_here() {
 
 #[test]
 fn users_are_copied_only_while_the_mirror_follows_them() {
-    for end in [setting(false), action(ALL_TOPICS, Failover)] {
+    for end in [set_copy_users(false), action(ALL_TOPICS, Failover)] {
         let mut cluster = Cluster::copying_users();
         cluster.copy_user(user("alice", 1)).unwrap();
         cluster.send(end).unwrap();

@@ -78,8 +78,9 @@ fn effective_values_follow_the_brokers_defaults_within_the_total_retention() {
     ] {
         let (mut cluster, id) = tiered();
         set(&mut cluster, "t", configs).unwrap();
-        let it = broker.tiering(&cluster.image, id.topic_id).unwrap();
-        let values = [it.local_retention_ms, it.local_retention_bytes, it.copy_lag_ms, it.copy_lag_bytes];
+        let config = broker.tiering(&cluster.image, id.topic_id).unwrap();
+        let values =
+            [config.local_retention_ms, config.local_retention_bytes, config.copy_lag_ms, config.copy_lag_bytes];
         assert_eq!(values, expected, "{configs}");
     }
 }
