@@ -1,4 +1,5 @@
-//! The log against a model that is a plain vector, under random operations, crashes and reopens.
+//! Tests `PartitionLog` against a model that is a plain vector, under random operations, crashes
+//! and reopens.
 //!
 //! The model keeps one copy of itself per write in the store's queue: after a crash that kept n
 //! writes the log must equal the copy made after the n-th.
@@ -159,7 +160,9 @@ struct Run<'a> {
     directory: LogDirectory,
     log: Arc<PartitionLog>,
     model: Model,
+    /// The model as it is on disk.
     durable: Model,
+    /// The model after each write that is still queued.
     queued: VecDeque<Model>,
     epoch: i32,
     partition: TopicIdPartition,
@@ -384,6 +387,7 @@ impl Run<'_> {
         }
     }
 
+    /// Advances the log start, in the log and in the model.
     fn advance(&mut self, start: i64) {
         if start > self.model.log_start {
             self.model.log_start = start;

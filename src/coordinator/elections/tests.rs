@@ -1,4 +1,7 @@
 //! Coordinator shards load and unload with the leadership of their partitions.
+//!
+//! These tests use the group coordinator. `Fixture::until` probes it with an OffsetFetch:
+//! `NotCoordinator` means that no shard is loaded, and -1 that no offset is committed.
 
 mod second_coordinator;
 
@@ -200,8 +203,8 @@ async fn groups_are_hashed_by_the_actual_partition_count() {
     f.publish(&records);
     f.until(Ok(-1)).await;
     f.commit(3).await;
-    let one = f.replicas.partition(rookery_raft::ids::TopicIdPartition { topic_id: TOPIC, partition: 1 });
-    assert_eq!(one.expect("a replica").log().offsets().log_end, 1);
+    let partition_1 = f.replicas.partition(rookery_raft::ids::TopicIdPartition { topic_id: TOPIC, partition: 1 });
+    assert_eq!(partition_1.expect("a replica").log().offsets().log_end, 1);
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ pub(super) struct Bench {
     /// Takes effect with the next failover.
     pub protocol_configs: Arc<ProtocolConfigs>,
     pub image: Arc<MetadataImage>,
-    /// While set, [`settle`](Self::settle) runs no effects.
+    /// While set, [`settle`](Self::settle) runs no effects (a shard's background work).
     pub effects_held: bool,
     pub now: Now,
     /// The base offset, last offset and bytes of each batch.
@@ -122,7 +122,7 @@ impl Bench {
                 self.event_loop.run_effects(self.now);
             }
             let batch = self.event_loop.next_append(self.now);
-            let quiet = batch.is_none();
+            let is_idle = batch.is_none();
             if let Some(batch) = batch {
                 let appended = self.append_raw(&batch);
                 self.event_loop.appended(self.now, appended);
@@ -132,12 +132,13 @@ impl Bench {
                 self.event_loop.high_watermark(self.now, self.high_watermark);
             }
             self.collect();
-            if quiet {
+            if is_idle {
                 return;
             }
         }
     }
 
+    /// Moves the shard's finished responses to `responses`.
     pub fn collect(&mut self) {
         for response in self.event_loop.take_responses() {
             self.responded_after.insert(response.request, self.failovers);
@@ -155,6 +156,7 @@ impl Bench {
         assert_eq!(attributed, shard.groups.memory.bytes() + shard.offsets.memory.bytes());
     }
 
+    /// Lets the high watermark advance again, and settles.
     pub fn release(&mut self) {
         self.held = false;
         self.settle();
@@ -288,7 +290,8 @@ impl Bench {
         true
     }
 
-    /// Runs one step of latest-key rewriting, as the runtime does. `false` if none is due.
+    /// Runs one step of the runtime's compaction, which appends the live records of the log's
+    /// oldest batches again. `false` if none is due.
     pub fn rewrite(&mut self) -> bool {
         if !self.event_loop.needs_rewriting(self.log_start) {
             return false;
@@ -323,6 +326,7 @@ impl Bench {
         self.records().iter().filter_map(|record| GroupShard::decode(record).unwrap()).collect()
     }
 
+    /// Appends and commits a record that this shard did not write. The next failover replays it.
     pub fn append_foreign(&mut self, record: CoordinatorRecord) {
         let bytes = encode_batch([&record], 0);
         self.append_raw(&bytes);
@@ -454,6 +458,7 @@ pub(super) fn sync(group: &str, joined: &JoinGroupResponse, assignments: Vec<(Me
     }
 }
 
+/// A classic Heartbeat request.
 pub(super) fn beat(group: &str, generation: i32, member: &str) -> GroupRequest {
     GroupRequest::Heartbeat(HeartbeatRequest {
         group_id: group.into(),

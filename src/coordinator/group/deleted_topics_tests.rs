@@ -54,6 +54,7 @@ impl Fixture {
         self.bench.settle();
     }
 
+    /// Commits an offset in a transaction that stays open.
     fn commit_pending(&mut self, topic: &str, offset: i64) {
         let CommittedTopic { name, topic_id, mut partitions } = self.commit_request(topic, offset).topics.remove(0);
         let value = Some(offsets::offset_of(partitions.remove(0), topic_id, self.bench.now, None));

@@ -29,6 +29,7 @@ const TOPICS: [&str; 4] = ["t0", "t1", "t2", "t3"];
 enum Phase {
     /// Crashed until this time.
     Down(Duration),
+    /// Running, and about to send JoinGroup.
     Out,
     Joining(RequestId),
     Syncing(RequestId),
@@ -37,6 +38,7 @@ enum Phase {
 
 struct Client {
     instance: Option<String>,
+    /// Whether it uses recent JoinGroup versions, with `MEMBER_ID_REQUIRED` and `skip_assignment`.
     new_protocol: bool,
     phase: Phase,
     member_id: MemberId,
@@ -44,6 +46,7 @@ struct Client {
     joined: Option<JoinGroupResponse>,
     heartbeat_at: Duration,
     heartbeat: Option<RequestId>,
+    /// The commits in flight, each with its index into `TOPICS` and its offset.
     commits: Vec<(PendingCommit, usize, i64)>,
 }
 
@@ -53,8 +56,11 @@ struct World {
     clients: Vec<Client>,
     next_value: i64,
     acknowledged: [i64; TOPICS.len()],
+    /// The last fetched offset of each topic.
     seen: [i64; TOPICS.len()],
+    /// The leader of each generation, by the number of failovers and the generation.
     leaders: BTreeMap<(u64, i32), MemberId>,
+    /// The assignment of each generation. Its random part identifies the leader's SyncGroup.
     decisions: BTreeMap<i32, String>,
     /// The requests whose response no client waits for, for example after a crash.
     abandoned: BTreeSet<RequestId>,
@@ -352,6 +358,7 @@ impl World {
         }
     }
 
+    /// Stops the faults, and checks that the group stabilizes and every request gets a response.
     fn heal(&mut self) {
         self.healed = true;
         // Some clients crash permanently during a last failover. At least one keeps running.

@@ -547,14 +547,15 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
     let mut bench = Bench::new();
     // Without members, an offset expires by the age of its commit, or by its own retention.
     bench.commit_offsets(commit("simple", -1, "", "orders", 1)).unwrap();
-    let own = OffsetCommitRequest { retention_ms: Some(3_600_000), ..commit("simple", -1, "", "brief", 1) };
-    bench.commit_offsets(own).unwrap();
+    let with_own_retention =
+        OffsetCommitRequest { retention_ms: Some(3_600_000), ..commit("simple", -1, "", "brief", 1) };
+    bench.commit_offsets(with_own_retention).unwrap();
     // While members subscribe to the topic, its offsets never expire.
     let member = bench.stable("used", 1).remove(0);
     for topic in ["orders", "old"] {
         bench.commit_offsets(commit("used", 1, &member.member_id, topic, 1)).unwrap();
     }
-    let live = |bench: &mut Bench, time: Duration| {
+    let heartbeat_for = |bench: &mut Bench, time: Duration| {
         let end = bench.now.monotonic + time;
         while bench.now.monotonic < end {
             bench.pass(seconds(9).min(end - bench.now.monotonic));
@@ -566,9 +567,9 @@ fn offsets_expire_a_week_after_the_last_use_and_the_empty_group_with_them() {
             bench.event_loop.take_responses();
         }
     };
-    live(&mut bench, seconds(2 * 60 * 60));
+    heartbeat_for(&mut bench, seconds(2 * 60 * 60));
     assert_eq!((bench.fetch("simple", "orders", 0), bench.fetch("simple", "brief", 0)), (1, -1));
-    live(&mut bench, week);
+    heartbeat_for(&mut bench, week);
     assert_eq!((bench.fetch("simple", "orders", 0), bench.state("simple")), (-1, "Dead"));
     assert_eq!((bench.fetch("used", "orders", 0), bench.fetch("used", "old", 0)), (1, -1));
     // The offsets expire a week after the last member has left.
@@ -641,8 +642,8 @@ fn groups_are_listed_by_state_and_type() {
     bench.stable("stable", 1);
     bench.commit_offsets(commit("simple", -1, "", "orders", 1)).unwrap();
     let mut list = |states: &[&str], types: &[&str]| {
-        let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let filter = ListGroupsFilter { states: own(states), types: own(types) };
+        let to_owned_names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let filter = ListGroupsFilter { states: to_owned_names(states), types: to_owned_names(types) };
         match bench.request(GroupRequest::List(filter)) {
             Ok(GroupResponse::List(groups)) => groups.into_iter().map(|g| g.group_id.to_string()).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
@@ -701,7 +702,7 @@ fn a_log_rewrite_drops_superseded_records_and_keeps_live_and_unknown_ones() {
     assert!(bench.records().contains(&foreign));
 }
 
-/// The coordinator is unconfirmed for `outage`, as when all nodes are frozen.
+/// The coordinator has no lease for `outage`, as when all nodes are frozen.
 fn suspend(bench: &mut Bench, outage: Duration, meanwhile: impl FnOnce(&mut Bench)) {
     bench.event_loop.set_confirmed(bench.now, false);
     bench.pass(outage);

@@ -332,6 +332,7 @@ async fn the_log_is_kept_short_while_it_is_written() {
     assert_eq!(fetch(&runtime).await, Ok(last));
 }
 
+/// A *stall* is a report to the operator of work that keeps failing.
 #[tokio::test(start_paused = true)]
 async fn failing_writes_and_loads_are_reported_as_stalls() {
     let (log, runtime) = runtime(|_| {});

@@ -1,4 +1,5 @@
-//! Drives a shard without a runtime. The test decides when batches commit and markers are written.
+//! Drives a transaction coordinator shard without a runtime. The test decides when batches commit
+//! and markers are written.
 
 use super::records::{TransactionChange, encode};
 use super::shard::{SendMarkers, TransactionShard};
@@ -60,7 +61,8 @@ impl DrivenShard {
         Self::load_with_hole(now, epoch, budget, next_connection, [&Batch::new(), committed], tail)
     }
 
-    /// A hole lies between the two parts of `committed`, unless the first is empty.
+    /// Records were lost between the two parts of `committed` (a *hole*), unless the first is
+    /// empty.
     pub fn load_with_hole(
         now: Now,
         epoch: i32,

@@ -18,6 +18,7 @@ use rookery_raft::controller::PRODUCER_ID_MIN;
 use std::collections::VecDeque;
 
 const TIMEOUT_MS: i32 = 5_000;
+/// The producer that replaces producer 1 once its epochs are used up.
 const ROTATED: Producer = Producer { id: 2, epoch: 0 };
 
 type Response = Result<Producer, Refusal>;
@@ -42,6 +43,7 @@ impl Fixture {
         Self { shard, budget, next_connection: 0, log, id: "x".into(), now: 0, requests: 0, spare_id: ROTATED.id }
     }
 
+    /// Like `new`, with an open transaction on partition 0.
     fn ongoing(first_epoch: i16) -> Self {
         let mut f = Self::new(first_epoch);
         f.run(add(epoch(first_epoch), 0)).unwrap();
@@ -70,6 +72,7 @@ impl Fixture {
         responses.map(|response| response.result.unwrap().map(|accepted| accepted.producer)).collect()
     }
 
+    /// Commits what is written, and completes all markers.
     fn settle(&mut self) -> Vec<Response> {
         let mut responses = self.commit();
         while self.shard.jobs.try_iter().count() > 0 {
@@ -95,6 +98,7 @@ impl Fixture {
     }
 }
 
+/// Producer 1 at this epoch.
 fn epoch(epoch: i16) -> Producer {
     Producer { id: 1, epoch }
 }
@@ -120,6 +124,7 @@ fn refused(error: ErrorCode) -> Response {
 fn version_2_end_txn_tells_retries_from_new_requests_after_a_failover() {
     let invalid = refused(InvalidTxnState);
     let fenced = refused(ProducerFenced);
+    // The producer epoch of each EndTxn, and whether it commits. The current epoch is 6.
     let requests = [(5, false), (5, true), (6, false), (6, true), (4, false), (7, false)];
     for (last, expected) in [
         (init(Some(epoch(5))), [fenced, fenced, Ok(epoch(7)), invalid, fenced, fenced]),
@@ -231,6 +236,7 @@ fn the_next_transaction_waits_for_the_markers_and_shares_a_batch_with_complete()
     assert_eq!(f.commit(), [Ok(epoch(1))]);
 }
 
+/// A request is *parked* while it waits for the markers of the previous transaction.
 #[test]
 fn parking_is_bounded_in_number_and_time_and_prepare_never_expires() {
     let mut f = Fixture::ongoing(0);

@@ -145,6 +145,7 @@ async fn a_disk_read_that_the_local_start_overtakes_skips_nothing() {
 #[tokio::test(start_paused = true)]
 async fn searches_by_time_cover_both_tiers_from_the_log_start() {
     let leader = Leader::start().await;
+    // The timestamp -3 requests the record with the largest timestamp.
     for (log_start, timestamp, offset) in
         [(0, 0, 0), (0, 4500, 1), (0, 9001, -1), (0, -3, 1), (2, 0, 2), (2, 3500, 5), (2, 4500, 6), (2, -3, 6)]
     {
@@ -163,6 +164,7 @@ async fn searches_by_time_cover_both_tiers_from_the_log_start() {
 async fn only_searches_for_uploaded_times_need_the_bucket() {
     let leader = Leader::start().await;
     leader.bucket.set_down(true);
+    // -4 requests the earliest local offset, -5 the last uploaded one, and -6 the next to upload.
     for (id, timestamp, offset, epoch) in
         [(P, -4, 5, 0), (P, -5, 5, 0), (P, -6, 6, 0), (Q, -5, -1, -1), (Q, -6, -1, -1)]
     {
@@ -197,15 +199,15 @@ async fn a_busy_partition_and_a_remote_one_share_an_incremental_session() {
                 .begin(anonymous_client(), (7, epoch), std::mem::take(&mut changed), &[], Duration::ZERO, || 7)
                 .unwrap();
             let fetch = leader.manager.fetch(&context, bounds, IsolationLevel::ReadUncommitted, None);
-            for of in timeout(MOMENT, fetch).await.expect("no fetch waits for the bucket").reads {
-                let Ok(read) = of.result.map(|result| result.read) else { continue };
+            for partition_read in timeout(MOMENT, fetch).await.expect("no fetch waits for the bucket").reads {
+                let Ok(read) = partition_read.result.map(|result| result.read) else { continue };
                 let high_watermark = read.high_watermark;
                 let summary =
                     ReadSummary { high_watermark, log_start: 0, has_records: read.size > 0, must_report: false };
-                context.must_include(of.requested.slot, summary, summary.high_watermark);
+                context.must_include(partition_read.requested.slot, summary, summary.high_watermark);
                 if let Some(last) = read.batches.last() {
-                    positions[of.requested.slot] = RecordBatchHeader::parse(last).unwrap().next_offset();
-                    changed.push((of.requested.name, at(positions[of.requested.slot])));
+                    positions[partition_read.requested.slot] = RecordBatchHeader::parse(last).unwrap().next_offset();
+                    changed.push((partition_read.requested.name, at(positions[partition_read.requested.slot])));
                 }
             }
             sleep(FAILURE_DELAY).await;

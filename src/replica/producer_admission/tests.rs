@@ -1,4 +1,6 @@
-//! Admission and early expiry together, on logs with a simulated clock.
+//! Tests the limit on a broker's memory for producer state, on logs with a simulated clock. Near
+//! the limit, the broker forgets idle transactional producers early and refuses new producers on
+//! the heaviest topics.
 
 use super::*;
 use crate::testing::batches::batch;
@@ -13,7 +15,7 @@ use uuid::Uuid;
 const SINK: TopicId = TopicId(Uuid::from_u128(101));
 const LEAK: TopicId = TopicId(Uuid::from_u128(102));
 const OTHER: TopicId = TopicId(Uuid::from_u128(103));
-/// The default, divided by 2,500. So one task on 4 partitions stands for 100 tasks on 100.
+/// The default limit, divided by 2,500. So one task on 4 partitions stands for 100 tasks on 100.
 const LIMIT: usize = 425_022_805 / 2500;
 const MINUTE_MS: i64 = 60_000;
 
@@ -64,6 +66,7 @@ impl Broker {
         self.append(topic_id, partition, TransactionMarker::new(id, 0, 0, true).to_batch(0).into_bytes());
     }
 
+    /// Advances the clock, and runs the periodic checkpoint, expiry and measurement.
     fn wait(&mut self, ms: i64) {
         self.now_ms += ms;
         self.directory.logs().iter().for_each(|log| log.checkpoint(log.offsets().log_end).unwrap());

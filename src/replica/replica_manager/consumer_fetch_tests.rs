@@ -22,10 +22,12 @@ fn from(offset: i64) -> ConsumerFetch {
     ConsumerFetch { offset, current_leader_epoch: -1, last_fetched_epoch: -1, max_bytes: usize::MAX }
 }
 
-fn within(max_wait: Duration) -> FetchBounds {
+fn bounds_with_wait(max_wait: Duration) -> FetchBounds {
     FetchBounds { max_wait, min_bytes: 1, max_bytes: 50 << 20 }
 }
 
+/// Begins a fetch of these topics at these offsets. `turn` is the session id and epoch; a new
+/// session gets the id 7.
 fn begin(cache: &mut FetchSessionCache, turn: (i32, i32), requested: &[(&str, i64)]) -> FetchContext {
     let fetches = requested.iter().map(|(name, offset)| (named(name), from(*offset))).collect();
     cache.begin(anonymous_client(), turn, fetches, &[], Duration::ZERO, || 7).expect("in turn")
@@ -36,7 +38,7 @@ fn sessions() -> FetchSessionCache {
 }
 
 /// A fetch without a session.
-fn once(requested: &[(&str, i64)]) -> FetchContext {
+fn sessionless(requested: &[(&str, i64)]) -> FetchContext {
     begin(&mut sessions(), (0, FINAL_EPOCH), requested)
 }
 
@@ -75,7 +77,7 @@ async fn an_idle_session_receives_a_new_log_start() {
     store.commit();
     let mut cache = sessions();
     let response = async |context: FetchContext| {
-        included(&context, &manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await)
+        included(&context, &manager.fetch(&context, bounds_with_wait(Duration::ZERO), ReadUncommitted, None).await)
     };
     assert_eq!(response(begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 1)])).await, [(named("t"), Ok((1, 0)), None)]);
     assert!(response(begin(&mut cache, (7, 1), &[])).await.is_empty());
@@ -92,9 +94,9 @@ async fn responses_wait_for_memory_and_a_fetch_that_waits_for_records_holds_none
     log.append_and_publish(&manager, &alone("t", TOPIC));
     let budget = manager.context.config.response_budget.clone();
     let fetch = |offset, max_wait| {
-        let context = once(&[("t", offset)]);
+        let context = sessionless(&[("t", offset)]);
         let manager = manager.clone();
-        async move { manager.fetch(&context, within(max_wait), ReadUncommitted, None).await }
+        async move { manager.fetch(&context, bounds_with_wait(max_wait), ReadUncommitted, None).await }
     };
     let size_of = |fetched: &FetchResult| fetched.reads[0].result.as_ref().unwrap().read.size;
 
@@ -177,14 +179,14 @@ async fn an_idle_session_reads_nothing_until_a_partition_changes() {
     log.append_and_publish(&manager, &alone("u", OTHER_TOPIC));
     let mut cache = sessions();
     let first = begin(&mut cache, (0, INITIAL_EPOCH), &[("t", 0), ("u", 0)]);
-    let fetched = manager.fetch(&first, within(Duration::ZERO), ReadUncommitted, None).await;
+    let fetched = manager.fetch(&first, bounds_with_wait(Duration::ZERO), ReadUncommitted, None).await;
     assert_eq!(included(&first, &fetched).len(), 2);
 
     let idle = begin(&mut cache, (first.session_id, 1), &[]);
     assert!(idle.requested(false).expect("its turn").is_empty());
-    let of = manager.clone();
+    let fetcher = manager.clone();
     let waiting = tokio::spawn(async move {
-        let fetched = of.fetch(&idle, within(Duration::from_secs(3600)), ReadUncommitted, None).await;
+        let fetched = fetcher.fetch(&idle, bounds_with_wait(Duration::from_secs(3600)), ReadUncommitted, None).await;
         included(&idle, &fetched)
     });
     while manager.context.config.fetch_purgatory.waiting() == 0 {
@@ -207,7 +209,7 @@ async fn a_leader_with_an_expired_lease_returns_an_error_for_unchanged_partition
     let mut next = async |requested: &[(&str, i64)]| {
         let context = begin(&mut cache, turn, requested);
         turn = (context.session_id, turn.1 + 1);
-        let fetched = manager.fetch(&context, within(Duration::ZERO), ReadUncommitted, None).await;
+        let fetched = manager.fetch(&context, bounds_with_wait(Duration::ZERO), ReadUncommitted, None).await;
         included(&context, &fetched)
     };
     assert_eq!(next(&[("t", 0)]).await, [(named("t"), Ok((0, 0)), None)]);
@@ -300,7 +302,7 @@ impl World {
         let context = begin(&mut self.cache, self.turn, &requested);
         self.turn = (context.session_id, self.turn.1 + 1);
         self.changed.clear();
-        let bounds = FetchBounds { max_bytes, ..within(Duration::ZERO) };
+        let bounds = FetchBounds { max_bytes, ..bounds_with_wait(Duration::ZERO) };
         let fetched = self.manager.fetch(&context, bounds, ReadUncommitted, None).await;
         let mut has_changed = false;
         for (name, offsets_or_error, end) in included(&context, &fetched) {
@@ -332,8 +334,8 @@ impl World {
         // One response may be filled by records that the consumer did not take before.
         while self.fetch(200, true).await || self.fetch(200, true).await {}
         let requested: Vec<(&str, i64)> = self.consumer.iter().map(|(name, (offset, _))| (*name, *offset)).collect();
-        let all = once(&requested);
-        let fetched = self.manager.fetch(&all, within(Duration::ZERO), ReadUncommitted, None).await;
+        let all = sessionless(&requested);
+        let fetched = self.manager.fetch(&all, bounds_with_wait(Duration::ZERO), ReadUncommitted, None).await;
         for (name, offsets_or_error, end) in included(&all, &fetched) {
             let (_, last) = self.consumer.iter().find(|(topic, _)| named(topic) == name).expect("it was requested").1;
             // A new log start is reported only with the partition's next change.
@@ -367,9 +369,9 @@ async fn a_full_response_reads_no_further_partitions() {
     }
     store.commit();
     for (first, expected) in [("large", [true, false, false]), ("small", [true, false, true])] {
-        let bounds = FetchBounds { max_bytes: 10_000, ..within(Duration::ZERO) };
+        let bounds = FetchBounds { max_bytes: 10_000, ..bounds_with_wait(Duration::ZERO) };
         let fetched =
-            manager.fetch(&once(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None).await;
+            manager.fetch(&sessionless(&[(first, 0), ("larger", 0), ("last", 0)]), bounds, ReadUncommitted, None).await;
         let have_records: Vec<bool> =
             fetched.reads.iter().map(|of| of.result.as_ref().unwrap().read.size > 0).collect();
         assert_eq!(have_records, expected, "behind a {first} batch");
@@ -386,7 +388,7 @@ async fn a_load_poll_reports_each_produced_and_consumed_byte_once() {
     append(&manager, P, 0).unwrap();
     store.commit();
     for _ in 0..2 {
-        manager.fetch(&once(&[("t", 0)]), within(Duration::ZERO), ReadUncommitted, None).await;
+        manager.fetch(&sessionless(&[("t", 0)]), bounds_with_wait(Duration::ZERO), ReadUncommitted, None).await;
     }
     let size = manager.take_load(false).live_bytes;
     assert!(size > 0);
@@ -411,7 +413,9 @@ async fn only_a_reader_of_a_coordinator_topic_continues_at_the_log_start() {
         manager.partition(P).unwrap().delete_records(2, Default::default()).unwrap();
         store.commit();
         for (offset, expected) in [(1, below_start), (3, Ok(3)), (-1, out_of_range), (5, out_of_range)] {
-            let fetched = manager.fetch(&once(&[(name, offset)]), within(Duration::ZERO), ReadUncommitted, None).await;
+            let fetched = manager
+                .fetch(&sessionless(&[(name, offset)]), bounds_with_wait(Duration::ZERO), ReadUncommitted, None)
+                .await;
             let read = fetched.reads[0].result.as_ref().map(|found| &found.read).map_err(|error| error.kafka_code());
             let first = read.map(|read| RecordBatchHeader::parse(&read.batches[0]).unwrap().base_offset);
             assert_eq!(first, expected, "{name} at {offset}");

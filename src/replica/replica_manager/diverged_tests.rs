@@ -1,5 +1,9 @@
 //! Tests diverged replicas on two brokers with their background tasks. [`ME`] has committed records
 //! that [`OTHER`] lacks.
+//!
+//! After a clean election, `ME` *holds* such records: it keeps its log, stops replicating and
+//! reports a stall. After an unclean one (`Recovering`), it writes them to a file, the *saved
+//! tail*, and truncates. Tests write a log as a string with one letter per record.
 
 mod mirrored;
 mod retired;
@@ -29,6 +33,7 @@ use tokio_util::sync::DropGuard;
 
 type Lanes = Arc<Mutex<BTreeMap<NodeId, ReplicaLane>>>;
 
+/// Carries the requests of the broker with this id to the other brokers, in the process.
 struct Link(NodeId, Lanes);
 
 impl Carrier for Link {
@@ -91,6 +96,7 @@ fn config(name: &str, value: &str) -> MetadataRecord {
     MetadataRecord::Config { resource: ConfigResource::topic("t"), name: name.into(), value: Some(value.into()) }
 }
 
+/// The image as `rookery quorum recover` would rewrite it.
 fn recovered(image: Arc<MetadataImage>) -> Arc<MetadataImage> {
     let mut log = MemoryDisk::new().open();
     let snapshots = MemorySnapshots::default();
@@ -179,6 +185,7 @@ impl Pair {
         self.apply(&[MetadataRecord::PartitionChange(change)]);
     }
 
+    /// Makes `leader` the leader and only ISR member. `Recovering` marks an unclean election.
     fn elect(&mut self, leader: NodeId, state: LeaderRecoveryState) {
         self.change(|change| {
             change.leader = Some(leader);
@@ -222,10 +229,12 @@ impl Pair {
         values(log.read(log.local_start(), i64::MAX, all).unwrap().batches)
     }
 
+    /// The records in the broker's saved tails.
     fn saved(&self, node: NodeId) -> String {
         values(self.brokers[&node].store.saved_tails().unwrap().batches(P))
     }
 
+    /// Whether `ME` reports a stall of this kind.
     fn reports(&self, kind: Kind) -> bool {
         self.manager(ME).stalls().list().iter().any(|stall| stall.work.kind == kind)
     }
@@ -444,10 +453,10 @@ async fn a_member_of_the_isr_truncates_without_a_file() {
 
 #[tokio::test(start_paused = true)]
 async fn a_recovery_finds_different_records_in_one_epoch_and_suspends_retention_and_compaction() {
-    for (own, leaders, saved) in [("cd", "XY", "cd"), ("c", "XY", "c"), ("cd", "", "cd"), ("X", "XY", "")] {
+    for (mine, leaders_records, saved) in [("cd", "XY", "cd"), ("c", "XY", "c"), ("cd", "", "cd"), ("X", "XY", "")] {
         let mut pair = Pair::new().await;
         let fork = pair.metadata.0.clone();
-        let before = [(ME, own), (OTHER, leaders)].map(|(node, letters)| (node, letters, pair.crash(node)));
+        let before = [(ME, mine), (OTHER, leaders_records)].map(|(node, letters)| (node, letters, pair.crash(node)));
         let after = before.map(|(node, letters, store)| {
             pair.metadata = Log(fork.clone());
             pair.start(node, store);
@@ -466,7 +475,7 @@ async fn a_recovery_finds_different_records_in_one_epoch_and_suspends_retention_
         pair.manager(OTHER).enable_cleaner(1 << 20);
         pair.apply(&[config("segment.ms", "1")]);
         pair.elect(OTHER, LeaderRecoveryState::Recovering);
-        let log = format!("ab{leaders}");
+        let log = format!("ab{leaders_records}");
         assert_eq!(pair.partition(OTHER).high_watermark(), log.len() as i64, "readable below min ISR");
         pair.time.wall_ms.store(2_000_000, Ordering::Relaxed);
         pair.manager(OTHER).maintenance.retention.retain();

@@ -53,6 +53,7 @@ impl Leader {
         self.manager.service().unwrap().begin(&request, &Default::default()).unwrap()
     }
 
+    /// The next response of the session, with at most `max_bytes`.
     fn collect(&self, slot: &SessionSlot, max_bytes: usize) -> Vec<FetchedPartition> {
         match self.manager.service().unwrap().collect(slot, max_bytes, true, true) {
             Collected::Ready(partitions) => partitions,

@@ -45,6 +45,7 @@ impl Broker {
         broker
     }
 
+    /// Commits and checkpoints, and returns whether no replica needs periodic work any more.
     fn becomes_idle(&self) -> bool {
         self.store.commit();
         self.manager.checkpoint();
@@ -52,6 +53,7 @@ impl Broker {
         self.manager.table.active().next().is_none()
     }
 
+    /// Whether the leader proposes a smaller ISR once `time` has passed.
     async fn shrinks_after(&self, time: Duration) -> bool {
         self.manager.checkpoint();
         self.clock.advance(time);

@@ -1,4 +1,8 @@
-//! A broker with two log directories: placement, failures, and moves that are interrupted.
+//! Tests a broker with two log directories: placement, failures, and moves that are interrupted.
+//!
+//! A replica is *rebuilt* if it starts empty in another directory, and *suspended* while a move
+//! waits for the controller. A *duplicate* is a second log of one partition. A *stamp* identifies
+//! the newest metadata that a directory has seen.
 
 use super::*;
 use crate::Role;
@@ -95,6 +99,7 @@ impl Broker {
         self.stores.each_ref().map(|store| store.durable_copy().partitions().unwrap().len())
     }
 
+    /// Makes the store with this index fail, and lets the broker notice.
     fn fail(&self, store: usize) {
         self.stores[store].inject(Fault::FsyncFails { kept: 0 });
         // Any write reveals the fault.
@@ -194,17 +199,18 @@ async fn a_power_loss_at_any_step_of_a_move_leaves_one_complete_log() {
     })
     .await;
     outcomes.dedup();
+    // The logs found at the restart, and those in each store after its cleanup.
     assert_eq!(outcomes, [(1, [1, 0]), (2, [1, 0]), (2, [0, 1]), (1, [0, 1])]);
     assert!(broker.write(1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_move_survives_a_store_failure_or_a_partition_change_at_any_step() {
-    for at in 0..run_move(&mut Broker::new(), |_, _| ()).await {
+    for faulty_event in 0..run_move(&mut Broker::new(), |_, _| ()).await {
         for failing in [Some(0), Some(1), None] {
             let mut broker = Broker::new();
             run_move(&mut broker, |broker, event| match failing {
-                _ if event != at => {}
+                _ if event != faulty_event => {}
                 Some(store) => {
                     broker.fail(store);
                     broker.reopen(store);
@@ -215,7 +221,7 @@ async fn a_move_survives_a_store_failure_or_a_partition_change_at_any_step() {
                 None => broker.change(P, |change| change.leader_epoch = None),
             })
             .await;
-            assert_eq!((broker.tick(), broker.write(1)), ([0, 1], true), "{failing:?} at {at}");
+            assert_eq!((broker.tick(), broker.write(1)), ([0, 1], true), "{failing:?} at {faulty_event}");
         }
     }
 }

@@ -1,4 +1,9 @@
-//! Tests repairs between two brokers that start with the same three batches.
+//! Tests the repair of damaged batches from another replica, on two brokers that start with the
+//! same batches.
+//!
+//! The *scrub* reads all batches in the background to find damage. A *run* is several damaged
+//! batches that one request repairs, and a *round* is one iteration of the repair task. A log that
+//! cannot be repaired is marked *failed*, and is replaced by an empty one.
 
 use super::repair::Waiting;
 use super::*;
@@ -13,7 +18,8 @@ use rookery_raft::ids::DirectoryId;
 use rookery_raft::record::{FeatureLevel, MetadataRecord, PartitionChange};
 use rookery_storage::{LocalPartitionId, LogClass, LogStore, MemoryStore, ReadLimit};
 
-const EPOCHS: [i64; 2] = [5, 6];
+/// Those of the leader and of the follower.
+const BROKER_EPOCHS: [i64; 2] = [5, 6];
 /// A byte position after the header.
 const PAYLOAD: usize = 65;
 
@@ -31,6 +37,7 @@ struct Pair {
     follower: Broker,
 }
 
+/// The batches in the store, as they are on disk.
 fn stored(store: &MemoryStore) -> Vec<Bytes> {
     let class = LogClass::Hours256;
     let of = |id| store.read_batches(LocalPartitionId(id), class, 0..i64::MAX, usize::MAX).unwrap();
@@ -94,7 +101,7 @@ impl Pair {
         let (wire, mut log) = (Wire::default(), Log::new());
         let leader = Broker::start(&wire, ME, store());
         let follower = Broker::start(&wire, OTHER, store());
-        log.entry(&[registration(ME, EPOCHS[0]), registration(OTHER, EPOCHS[1])]);
+        log.entry(&[registration(ME, BROKER_EPOCHS[0]), registration(OTHER, BROKER_EPOCHS[1])]);
         let mut pair = Pair { wire, log, leader, follower };
         pair.register();
         pair.append_and_publish(&topic("t", TOPIC, ME));
@@ -112,7 +119,7 @@ impl Pair {
     }
 
     fn register(&mut self) {
-        for (broker, epoch) in [(&self.leader, EPOCHS[0]), (&self.follower, EPOCHS[1])] {
+        for (broker, epoch) in [(&self.leader, BROKER_EPOCHS[0]), (&self.follower, BROKER_EPOCHS[1])] {
             broker.manager.registered(BrokerEpoch(epoch));
             broker.manager.heartbeat_acknowledged(Duration::ZERO);
         }
@@ -138,7 +145,7 @@ impl Pair {
             log_start: 0,
             max_bytes: 1,
         };
-        self.leader.partition().follower_fetch(OTHER, BrokerEpoch(EPOCHS[1]), &requested).unwrap();
+        self.leader.partition().follower_fetch(OTHER, BrokerEpoch(BROKER_EPOCHS[1]), &requested).unwrap();
         self.follower.apply_fetch(leader_epoch, &[], synced);
         let both = [&self.leader, &self.follower].map(|broker| broker.partition().high_watermark());
         assert_eq!(both, [synced; 2]);
@@ -278,7 +285,7 @@ async fn a_run_is_fenced_and_ends_at_the_high_watermark() {
     let valid = RunRequest {
         cluster: pair.log.0.cluster.cluster_id().unwrap(),
         broker: OTHER,
-        broker_epoch: BrokerEpoch(EPOCHS[1]),
+        broker_epoch: BrokerEpoch(BROKER_EPOCHS[1]),
         id: P,
         leader_epoch: LeaderEpoch(0),
         last_offsets: vec![0, 2, 3, i64::MAX],
@@ -288,6 +295,7 @@ async fn a_run_is_fenced_and_ends_at_the_high_watermark() {
         (response.error, response.batches.len())
     };
     assert_eq!(fetch(valid.clone()).await, (0, 2));
+    // 78 is `OFFSET_NOT_AVAILABLE`, 75 `UNKNOWN_LEADER_EPOCH` and 77 `STALE_BROKER_EPOCH`.
     assert_eq!(fetch(RunRequest { last_offsets: vec![i64::MAX], ..valid.clone() }).await, (78, 0));
     assert_eq!(fetch(RunRequest { leader_epoch: LeaderEpoch(1), ..valid.clone() }).await, (75, 0));
     assert_eq!(fetch(RunRequest { broker_epoch: BrokerEpoch(4), ..valid.clone() }).await, (77, 0));
@@ -338,7 +346,7 @@ async fn a_batch_request_with_a_wrong_epoch_or_an_uncommitted_offset_is_refused(
     let valid = BatchRequest {
         cluster: pair.log.0.cluster.cluster_id().unwrap(),
         broker: OTHER,
-        broker_epoch: BrokerEpoch(EPOCHS[1]),
+        broker_epoch: BrokerEpoch(BROKER_EPOCHS[1]),
         id: P,
         leader_epoch: LeaderEpoch(0),
         last_offset: 2,
@@ -403,6 +411,7 @@ async fn damage_that_is_not_committed_waits_for_the_high_watermark() {
     assert_eq!(stored(&pair.leader.store), stored(&pair.follower.store));
 }
 
+/// The change to leader epoch `n`, with this leader and ISR.
 fn isr(n: i32, leader: NodeId, isr: &[NodeId]) -> MetadataRecord {
     let isr = Some(isr.iter().copied().collect());
     MetadataRecord::PartitionChange(PartitionChange { leader: Some(leader), isr, ..change(n) })
@@ -492,10 +501,11 @@ async fn the_only_complete_copy_is_never_marked_failed() {
     assert_eq!(pair.leader.manager.unreported_logs(), UnreportedLogs::default());
 }
 
-fn lost(n: i32, leader: NodeId, of: NodeId) -> MetadataRecord {
-    let slot = |node: NodeId| if node == of { DirectoryId::LOST } else { DirectoryId::NONE };
+/// The change to leader epoch `n` that records the loss of the log on `failed`.
+fn lost(n: i32, leader: NodeId, failed: NodeId) -> MetadataRecord {
+    let slot = |node: NodeId| if node == failed { DirectoryId::LOST } else { DirectoryId::NONE };
     let directories = Some([ME, OTHER].map(slot).into_iter().collect());
-    let isr = Some([ME, OTHER].into_iter().filter(|node| *node != of).collect());
+    let isr = Some([ME, OTHER].into_iter().filter(|node| *node != failed).collect());
     MetadataRecord::PartitionChange(PartitionChange { leader: Some(leader), isr, directories, ..change(n) })
 }
 

@@ -1,4 +1,5 @@
-//! Work on replicas that keeps failing is reported with its cause, until it succeeds.
+//! Tests *stalls*: work on replicas that keeps failing is reported with its cause, until it
+//! succeeds.
 
 use super::*;
 use crate::KIND_FETCH;

@@ -1,5 +1,8 @@
-//! Streams between two brokers while something is slow: mostly a disk read for partition [`P`],
-//! which must not delay [`Q`].
+//! Tests replication between two brokers while something is slow: mostly a disk read for partition
+//! [`P`], which must not delay [`Q`].
+//!
+//! The *fetch stream* serves replicas that are in sync. The *copy stream* serves those that catch
+//! up from the leader's disk.
 
 use super::*;
 use crate::ReplicaLane;
@@ -24,6 +27,7 @@ use tokio::time::{Instant, sleep};
 #[derive(Default)]
 struct Link {
     lane: ReplicaLane,
+    /// The number of requests on the copy stream.
     copies: AtomicUsize,
 }
 
@@ -118,6 +122,7 @@ impl Pair {
         }
     }
 
+    /// The offsets of the follower's log of [`P`].
     fn copy(&self) -> LogOffsets {
         self.follower.partition(P).unwrap().log().offsets()
     }

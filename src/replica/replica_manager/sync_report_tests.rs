@@ -1,4 +1,7 @@
 //! A follower never reports records as synced because of a commit that preceded them.
+//!
+//! A *commit* here is the store's synced write, and a *report* is its notification of the
+//! follower's fetcher.
 
 use super::*;
 use crate::follower::fetcher::Fetcher;

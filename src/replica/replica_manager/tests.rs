@@ -291,6 +291,7 @@ async fn retention_applies_to_a_topic_with_both_cleanup_policies() {
     }
 }
 
+/// The start offsets of a queue (share group), or `None` if they are unknown.
 struct Reported(Option<crate::StartOffsets>);
 
 impl crate::ReaderProgress for Reported {
@@ -299,6 +300,7 @@ impl crate::ReaderProgress for Reported {
     }
 }
 
+/// A queue's topic that sets no retention of its own keeps the records that the queue still needs.
 #[tokio::test]
 async fn inherited_retention_deletes_only_what_the_queue_reports_as_finished() {
     use rookery_raft::image::queue_topics::CREATED_TOPIC_IDS;

@@ -1,5 +1,5 @@
-//! The metadata log of a new cluster. Each decision of the production controller becomes its next
-//! entry.
+//! The controller of the replication simulation. Each decision of the production controller
+//! (`Decider`) becomes the next entry of an in-memory metadata log.
 
 use super::world::PARTITION;
 use crate::leader::isr_task::{Consequence, consequence};

@@ -1,4 +1,7 @@
-//! The behaviour of a newly elected or deposed leader.
+//! Tests a newly elected or deposed partition leader.
+//!
+//! A leader that sees a sequence gap may have been deposed without knowing it. So it returns a
+//! retriable error until a heartbeat or fetch that was sent after the batch arrived *confirms* it.
 
 use super::controller::Controller;
 use super::races::Leader;
@@ -77,7 +80,7 @@ fn an_expired_producer_continues_on_its_first_retry() {
     let leader = Leader::new();
     leader.append(0);
     assert_eq!(leader.node.partition.log().expire_producers(i64::MAX, 1), 1);
-    let send = |sequence| leader.node.try_append(batch(7, sequence, 0)).map(|taken| taken.info.last_offset);
+    let send = |sequence| leader.node.try_append(batch(7, sequence, 0)).map(|outcome| outcome.info.last_offset);
     assert_eq!([1, 2].map(send), [const { Err(ReplicaError::NotLeaderOrFollower) }; 2]);
     assert_eq!([1, 2].map(send), [Ok(1), Ok(2)]);
     assert_eq!(leader.node.partition.log().expire_producers(i64::MAX, 1), 1);

@@ -1,4 +1,4 @@
-//! Writes and reads the batches of the compacted workload.
+//! Writes and reads the keyed batches of the compaction simulation (`world/compacted.rs`).
 
 use bytes::Bytes;
 use rand::RngExt;

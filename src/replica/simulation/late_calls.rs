@@ -1,4 +1,5 @@
-//! A follower receives calls that a dropped fetch stream has left behind.
+//! Tests that a follower refuses the late truncations and appends of a fetch task (*stream*) that
+//! has been replaced.
 
 use super::controller::Controller;
 use super::world::SingleReplica;

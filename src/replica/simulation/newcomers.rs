@@ -1,4 +1,5 @@
-//! New producers whose first batches go to different brokers, amid the world's other faults.
+//! New producers whose first batches go to different brokers, amid the faults of the replication
+//! simulation (`World`).
 //!
 //! They behave like the Java client: a batch goes to the presumed leader even while earlier ones
 //! are in flight elsewhere, and is retried only when it is the oldest unacknowledged one.
@@ -18,7 +19,7 @@ use rookery_testing::{every_seed, seeds};
 /// Batches per producer: the most that it can have in flight to two brokers.
 const BATCHES: i32 = 10;
 /// The first id of these producers, above the ids and values of the world's own producers.
-const FIRST: u64 = 1 << 32;
+const FIRST_PRODUCER_ID: u64 = 1 << 32;
 
 struct Newcomer {
     /// The producer id, which is also the value of its first batch.
@@ -69,8 +70,8 @@ impl Newcomer {
 
 /// Runs one seed. Returns how many producers had all their batches acknowledged.
 pub(crate) fn run(seed: u64) -> Result<u64, Violation> {
-    let (mut world, mut rng) = (World::new(seed), StdRng::seed_from_u64(seed ^ FIRST));
-    let mut newcomer = Newcomer::new(FIRST);
+    let (mut world, mut rng) = (World::new(seed), StdRng::seed_from_u64(seed ^ FIRST_PRODUCER_ID));
+    let mut newcomer = Newcomer::new(FIRST_PRODUCER_ID);
     for _ in 0..1000 {
         world.step();
         newcomer.step(&mut world, &mut rng)?;
@@ -81,9 +82,11 @@ pub(crate) fn run(seed: u64) -> Result<u64, Violation> {
     }
     world.heal()?;
     for (_, log) in world.logs() {
-        (FIRST..=newcomer.id).step_by(BATCHES as usize).try_for_each(|id| in_order(id..id + BATCHES as u64, &log))?;
+        (FIRST_PRODUCER_ID..=newcomer.id)
+            .step_by(BATCHES as usize)
+            .try_for_each(|id| in_order(id..id + BATCHES as u64, &log))?;
     }
-    Ok((newcomer.id - FIRST) / BATCHES as u64)
+    Ok((newcomer.id - FIRST_PRODUCER_ID) / BATCHES as u64)
 }
 
 #[test]

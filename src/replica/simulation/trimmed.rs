@@ -1,4 +1,5 @@
-//! Two replicas whose logs are trimmed from the front, in every short history.
+//! Tests that a follower converges with its leader wherever DeleteRecords has moved their log
+//! starts, by enumerating all short histories of two replicas.
 
 use super::controller::Controller;
 use super::world::{PARTITION, SingleReplica};
@@ -26,9 +27,11 @@ struct History {
     copied_from: i64,
     /// Further batches of `OLD`. They belong to a transaction that never ends.
     lost: i64,
+    /// The log start of `OLD` when it loses the leadership.
     old_start: i64,
     /// Batches that `NEW` writes.
     written: i64,
+    /// The log start of `NEW` when `OLD` returns.
     new_start: i64,
     /// Whether logs lack the epochs of deleted records, as in the directories of earlier releases.
     forgets_epochs: bool,

@@ -94,7 +94,8 @@ impl Replicas for OneReplica {
     }
 }
 
-struct Parked {
+/// A follower's fetch that waits at the leader for records.
+struct ParkedFetch {
     from: NodeId,
     request: u64,
     slot: Arc<SessionSlot>,
@@ -124,13 +125,15 @@ struct Node {
     service: ReplicaService,
     events: Arc<Events>,
     fetchers: BTreeMap<NodeId, Fetcher>,
+    /// The id of its outstanding fetch, by leader.
     in_flight: BTreeMap<NodeId, u64>,
     copies: BTreeMap<NodeId, copies::CopyInFlight>,
     /// Responses that a fetch task has received but not applied. It does nothing else meanwhile.
     received: BTreeMap<NodeId, Vec<(FetchEvent, CompactionState)>>,
     /// Calls that dropped streams have left on blocking threads. They can run at any later time.
     orphaned_calls: Vec<(FetchEvent, CompactionState)>,
-    parked: Vec<Parked>,
+    parked: Vec<ParkedFetch>,
+    /// How many entries of the metadata log it has applied.
     applied: usize,
     /// A cache of the synced end and the records on its disk.
     disk: Option<(i64, Vec<Record>)>,
@@ -291,6 +294,7 @@ pub struct World {
     nodes: Vec<Node>,
     controller: Controller,
     network: Vec<Packet>,
+    /// Packets that are delayed until `deliver_late` puts them back on the network.
     late: Vec<Packet>,
     producers: Vec<Producer>,
     next_value: u64,
@@ -298,8 +302,10 @@ pub struct World {
     invariants: PartitionInvariants,
     violation: Option<Violation>,
     seen: Seen,
+    /// The lengths of the metadata log and of the committed records at the last check of the ISR.
     checked: (usize, usize),
     steps: u64,
+    /// The faults have stopped, and the replicas must converge.
     healing: bool,
     /// The workload and the checks of records are those of [`compacted`] or [`rollback`].
     has_own_workload: bool,
@@ -439,7 +445,7 @@ impl World {
                 lost_records: Vec::new(),
             }
         });
-        let producers = (0..PRODUCERS).map(|at| Producer::new(at as i64));
+        let producers = (0..PRODUCERS).map(|index| Producer::new(index as i64));
         let mut world = Self {
             rng: StdRng::seed_from_u64(seed),
             side_rng: StdRng::seed_from_u64(!seed),
@@ -461,8 +467,8 @@ impl World {
             has_rolled_back: false,
             evictions: [100, 30, 100, 10, 0][(seed % 5) as usize],
         };
-        for at in 0..3 {
-            world.apply(at, 1);
+        for index in 0..3 {
+            world.apply(index, 1);
         }
         world
     }
@@ -485,41 +491,41 @@ impl World {
         let ms = self.rng.random_range(0..5);
         self.clock.0.fetch_add(ms, Ordering::Relaxed);
         self.controller.at(self.clock.now());
-        let at = self.rng.random_range(0..3);
+        let index = self.rng.random_range(0..3);
         match self.rng.random_range(0..1000) {
             0..150 if self.has_own_workload => {}
             0..150 => self.produce(),
             150..160 => self.give_up_waiting(),
-            160..310 => self.commit(at),
+            160..310 => self.commit(index),
             310..590 => self.deliver(),
             590..602 => self.lose_packet(),
             602..610 => self.deliver_late(),
-            610..760 => self.tick(at),
-            760..770 => self.apply_received(at),
-            770..830 => self.respond_to_parked(at, false),
-            830..845 => self.respond_to_parked(at, true),
-            845..900 => self.apply_some(at),
-            900..955 => self.heartbeat(at),
-            955..962 => self.check_lag(at),
-            962..967 => self.fence(at),
-            967..970 => self.crash(at),
-            970..990 => self.restart(at),
-            990..997 => self.fail_store(at),
-            _ => self.time_out_fetch(at),
+            610..760 => self.tick(index),
+            760..770 => self.apply_received(index),
+            770..830 => self.respond_to_parked(index, false),
+            830..845 => self.respond_to_parked(index, true),
+            845..900 => self.apply_some(index),
+            900..955 => self.heartbeat(index),
+            955..962 => self.check_lag(index),
+            962..967 => self.fence(index),
+            967..970 => self.crash(index),
+            970..990 => self.restart(index),
+            990..997 => self.fail_store(index),
+            _ => self.time_out_fetch(index),
         }
         self.run_orphaned_call();
         self.settle();
     }
 
     /// One broker does all its replication work without faults.
-    fn exchange(&mut self, at: usize) {
-        self.heartbeat(at);
-        self.check_lag(at);
-        self.apply_received(at);
-        self.nodes[at].store.commit();
+    fn exchange(&mut self, index: usize) {
+        self.heartbeat(index);
+        self.check_lag(index);
+        self.apply_received(index);
+        self.nodes[index].store.commit();
         self.settle();
-        self.tick(at);
-        self.respond_to_parked(at, true);
+        self.tick(index);
+        self.respond_to_parked(index, true);
         while !self.network.is_empty() {
             self.deliver();
             self.settle();
@@ -527,23 +533,24 @@ impl World {
     }
 
     fn produce(&mut self) {
-        let at = self.rng.random_range(0..PRODUCERS);
-        if self.producers[at].on_the_wire == 0 {
-            if self.producers[at].is_waiting() {
+        let index = self.rng.random_range(0..PRODUCERS);
+        if self.producers[index].on_the_wire == 0 {
+            if self.producers[index].is_waiting() {
                 return;
             }
-            self.fill_the_wire(at);
+            self.fill_the_wire(index);
         }
-        self.arrive(at);
+        self.arrive(index);
     }
 
     /// Pipelines a producer's failed batches, and new ones if its window allows.
-    fn fill_the_wire(&mut self, at: usize) {
+    fn fill_the_wire(&mut self, index: usize) {
         let (to, count) = (self.rng.random_range(0..3), self.rng.random_range(1..=IN_FLIGHT));
-        let producer = &mut self.producers[at];
+        let producer = &mut self.producers[index];
         // Like real clients, stay within the five batches that the broker remembers.
-        let newest = producer.window.first().map_or(producer.next_sequence, |oldest| oldest.sequence) + 4;
-        while producer.window.len() < count && producer.next_sequence <= newest {
+        let newest_allowed_sequence =
+            producer.window.first().map_or(producer.next_sequence, |oldest| oldest.sequence) + 4;
+        while producer.window.len() < count && producer.next_sequence <= newest_allowed_sequence {
             let (sequence, value) = (producer.next_sequence, self.next_value);
             producer.window.push(InFlight { sequence, value, state: Flight::Unsent });
             producer.next_sequence += 1;
@@ -554,8 +561,8 @@ impl World {
     }
 
     /// The first batch on the wire reaches the broker.
-    fn arrive(&mut self, at: usize) {
-        let producer = &mut self.producers[at];
+    fn arrive(&mut self, index: usize) {
+        let producer = &mut self.producers[index];
         let node = &self.nodes[producer.to];
         let (_, leader_epoch) = node.partition.role();
         if !node.up || leader_epoch < producer.leader_epoch {
@@ -595,14 +602,14 @@ impl World {
     }
 
     fn give_up_waiting(&mut self) {
-        let at = self.rng.random_range(0..PRODUCERS);
-        self.producers[at].disconnect();
+        let index = self.rng.random_range(0..PRODUCERS);
+        self.producers[index].disconnect();
     }
 
-    fn commit(&mut self, at: usize) {
+    fn commit(&mut self, index: usize) {
         let writes = self.rng.random_range(1..6);
-        if self.nodes[at].up {
-            self.nodes[at].store.commit_some(writes);
+        if self.nodes[index].up {
+            self.nodes[index].store.commit_some(writes);
         }
     }
 
@@ -610,9 +617,9 @@ impl World {
         if self.network.is_empty() {
             return;
         }
-        let at = self.rng.random_range(0..self.network.len());
+        let index = self.rng.random_range(0..self.network.len());
         self.seen.lost_packets += 1;
-        let packet = self.network.swap_remove(at);
+        let packet = self.network.swap_remove(index);
         // The packet may instead be delayed until long after its sender's timeout.
         let late = match &packet {
             Packet::Fetch { from, to, request, bytes } => {
@@ -638,8 +645,8 @@ impl World {
 
     fn deliver_late(&mut self) {
         if !self.late.is_empty() {
-            let at = self.rng.random_range(0..self.late.len());
-            let packet = self.late.swap_remove(at);
+            let index = self.rng.random_range(0..self.late.len());
+            let packet = self.late.swap_remove(index);
             self.network.push(packet);
         }
     }
@@ -662,17 +669,18 @@ impl World {
     }
 
     /// A fetch takes too long for its sender; the packet may still arrive.
-    fn time_out_fetch(&mut self, at: usize) {
-        let from = self.nodes[at].id;
-        if let Some((source, request)) = self.nodes[at].in_flight.iter().next().map(|(s, r)| (*s, *r)) {
+    fn time_out_fetch(&mut self, index: usize) {
+        let from = self.nodes[index].id;
+        if let Some((source, request)) = self.nodes[index].in_flight.iter().next().map(|(s, r)| (*s, *r)) {
             self.fetch_failed(from, source, request);
         }
     }
 
-    fn tick(&mut self, at: usize) {
-        self.advance_copies(at);
+    /// Lets a broker send its fetches, its progress reports and any pending ISR proposal.
+    fn tick(&mut self, index: usize) {
+        self.advance_copies(index);
         let now = self.clock.now();
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         if !node.up {
             return;
         }
@@ -690,12 +698,12 @@ impl World {
             }
         }
         if let Some(proposal) = node.partition.pending_proposal() {
-            self.submit(at, proposal);
+            self.submit(index, proposal);
         }
     }
 
-    fn submit(&mut self, at: usize, proposal: IsrProposal) {
-        let (from, epoch) = (self.nodes[at].id, self.nodes[at].broker_epoch);
+    fn submit(&mut self, index: usize, proposal: IsrProposal) {
+        let (from, epoch) = (self.nodes[index].id, self.nodes[index].broker_epoch);
         // The channel guarantees that no request arrives after a later one. That does not cover the
         // requests of an earlier incarnation.
         let earlier =
@@ -703,7 +711,7 @@ impl World {
         self.network.retain(|packet| !earlier(packet));
         self.late.retain(|packet| !earlier(packet));
         self.next_request += 1;
-        self.nodes[at].submission = self.next_request;
+        self.nodes[index].submission = self.next_request;
         self.network.push(Packet::Alter { from, epoch, submission: self.next_request, proposal });
     }
 
@@ -711,8 +719,8 @@ impl World {
         if self.network.is_empty() {
             return;
         }
-        let at = self.rng.random_range(0..self.network.len());
-        match self.network.swap_remove(at) {
+        let index = self.rng.random_range(0..self.network.len());
+        match self.network.swap_remove(index) {
             Packet::Fetch { from, to, request, bytes } => self.deliver_fetch(from, to, request, bytes),
             Packet::Response { from, to, request, bytes } => self.deliver_response(from, to, request, bytes),
             Packet::Progress { from, to, bytes } => {
@@ -730,6 +738,7 @@ impl World {
                         self.seen.isr_changes += 1;
                         proposal.isr.iter().for_each(|(member, epoch)| self.check_current_epoch(*member, *epoch));
                     }
+                    // `true` means a definite refusal. With `false`, the proposal stays pending.
                     Err(true) => self.network.push(Packet::Refused { to: from, epoch, submission, proposal }),
                     Err(false) => {}
                 }
@@ -765,11 +774,11 @@ impl World {
             Packet::Alter { proposal, .. } => proposal.isr.iter().map(|(id, _)| *id).find(|id| !isr.contains(id)),
             _ => None,
         });
-        let Some(at) = joining.map(Self::index).filter(|_| self.chance(5)) else { return };
-        self.crash(at);
-        self.restart(at);
-        self.apply(at, self.controller.log.len());
-        self.heartbeat(at);
+        let Some(index) = joining.map(Self::index).filter(|_| self.chance(5)) else { return };
+        self.crash(index);
+        self.restart(index);
+        self.apply(index, self.controller.log.len());
+        self.heartbeat(index);
         self.settle();
     }
 
@@ -794,9 +803,9 @@ impl World {
                 }
                 let (replaced, kept) = std::mem::take(&mut node.parked).into_iter().partition(|p| p.from == from);
                 node.parked = kept;
-                node.parked.push(Parked { from, request, slot });
+                node.parked.push(ParkedFetch { from, request, slot });
                 let lost = ReplicaFetchResponse::refused(&ReplicaError::FetchSessionNotFound);
-                let replaced: Vec<Parked> = replaced;
+                let replaced: Vec<ParkedFetch> = replaced;
                 for parked in replaced {
                     self.send_response(to, from, parked.request, &lost.encode());
                 }
@@ -805,15 +814,15 @@ impl World {
         }
     }
 
-    fn respond_to_parked(&mut self, at: usize, force: bool) {
-        let to = self.nodes[at].id;
-        for parked in std::mem::take(&mut self.nodes[at].parked) {
-            match self.nodes[at].service.collect(&parked.slot, 300, true, force) {
+    fn respond_to_parked(&mut self, index: usize, force: bool) {
+        let to = self.nodes[index].id;
+        for parked in std::mem::take(&mut self.nodes[index].parked) {
+            match self.nodes[index].service.collect(&parked.slot, 300, true, force) {
                 Collected::Ready(partitions) => {
                     let (response, states) = parked.slot.response(partitions);
                     self.send_response(to, parked.from, parked.request, &states.encode(response.encode()));
                 }
-                _ => self.nodes[at].parked.push(parked),
+                _ => self.nodes[index].parked.push(parked),
             }
         }
     }
@@ -844,17 +853,17 @@ impl World {
     }
 
     /// Applies the responses that the fetch tasks have received.
-    fn apply_received(&mut self, at: usize) {
+    fn apply_received(&mut self, index: usize) {
         let now = self.clock.now();
-        if !self.nodes[at].failed {
-            self.nodes[at].disk = None;
+        if !self.nodes[index].failed {
+            self.nodes[index].disk = None;
         }
-        for (source, (event, state)) in std::mem::take(&mut self.nodes[at].received)
+        for (source, (event, state)) in std::mem::take(&mut self.nodes[index].received)
             .into_iter()
             .flat_map(|(s, e)| e.into_iter().map(move |e| (s, e)))
         {
-            self.orphan_call(at, &event, state);
-            let node = &mut self.nodes[at];
+            self.orphan_call(index, &event, state);
+            let node = &mut self.nodes[index];
             // A dropped stream applies nothing more.
             let Some(fetcher) = node.fetchers.get_mut(&source) else { continue };
             let (id, epoch, moved) = match event {
@@ -895,19 +904,19 @@ impl World {
     }
 
     /// A stream may end while its truncation waits for a thread; the next gets the same response.
-    fn orphan_call(&mut self, at: usize, event: &FetchEvent, state: CompactionState) {
+    fn orphan_call(&mut self, index: usize, event: &FetchEvent, state: CompactionState) {
         let truncates = matches!(event, FetchEvent::Diverged { .. } | FetchEvent::OutOfRange { .. });
         if truncates && self.side_rng.random_range(0..100) < 30 {
-            self.nodes[at].orphaned_calls.push((event.clone(), state));
+            self.nodes[index].orphaned_calls.push((event.clone(), state));
         }
     }
 
     fn run_orphaned_call(&mut self) {
-        let at = self.side_rng.random_range(0..3);
-        if self.nodes[at].orphaned_calls.is_empty() || self.side_rng.random_range(0..100) >= 10 {
+        let index = self.side_rng.random_range(0..3);
+        if self.nodes[index].orphaned_calls.is_empty() || self.side_rng.random_range(0..100) >= 10 {
             return;
         }
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         let next = self.side_rng.random_range(0..node.orphaned_calls.len());
         let before = node.partition.log().offsets().log_end;
         // The stream is gone, so the result is ignored.
@@ -926,18 +935,18 @@ impl World {
         }
     }
 
-    fn apply_some(&mut self, at: usize) {
-        let (applied, end) = (self.nodes[at].applied, self.controller.log.len());
-        if self.nodes[at].up && applied < end {
+    fn apply_some(&mut self, index: usize) {
+        let (applied, end) = (self.nodes[index].applied, self.controller.log.len());
+        if self.nodes[index].up && applied < end {
             // Several entries may arrive as one delta.
             let to = self.rng.random_range(applied + 1..=end);
-            self.apply(at, to);
+            self.apply(index, to);
         }
     }
 
-    fn apply(&mut self, at: usize, to: usize) {
+    fn apply(&mut self, index: usize, to: usize) {
         let entry = self.controller.log[to - 1].clone();
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         node.applied = to;
         // Metadata from before the broker's own registration is not applied.
         if entry.brokers[&node.id].epoch != node.broker_epoch {
@@ -950,10 +959,10 @@ impl World {
             Ok(Applied::BecameLeader) => {
                 self.seen.elections += 1;
                 node.fetchers.values_mut().for_each(|fetcher| fetcher.stop(PARTITION));
-                let disk = self.disk(at);
+                let disk = self.disk(index);
                 // A leader that is already deposed when it learns of its election commits nothing.
                 let current = self.controller.now().state.leader_epoch == entry.state.leader_epoch;
-                let complete = candidate(&self.invariants, self.nodes[at].id, "elected", &disk);
+                let complete = candidate(&self.invariants, self.nodes[index].id, "elected", &disk);
                 if let (true, Err(violation)) = (current, complete) {
                     self.violation.get_or_insert(violation);
                 }
@@ -969,23 +978,23 @@ impl World {
             Ok(Applied::StaysOffline) => node.fetchers.values_mut().for_each(|fetcher| fetcher.stop(PARTITION)),
             Ok(Applied::Nothing | Applied::StillLeader) => {}
             Err(error) => {
-                let what = format!("{} cannot apply {entry:?}: {error}", self.nodes[at].id);
+                let what = format!("{} cannot apply {entry:?}: {error}", self.nodes[index].id);
                 self.violation.get_or_insert(stuck(what));
             }
         }
     }
 
-    fn heartbeat(&mut self, at: usize) {
-        let node = &self.nodes[at];
+    fn heartbeat(&mut self, index: usize) {
+        let node = &self.nodes[index];
         if node.up {
             self.controller.heartbeat(node.id, node.broker_epoch, node.applied);
-            self.report_log(at);
+            self.report_log(index);
         }
     }
 
     /// Does the work of the broker's `LogReporter`.
-    fn report_log(&mut self, at: usize) {
-        let node = &self.nodes[at];
+    fn report_log(&mut self, index: usize) {
+        let node = &self.nodes[index];
         let known = node.applied.checked_sub(1).map(|last| self.controller.log[last].brokers[&node.id]);
         let is_active = known.is_some_and(|view| view.eligible && view.epoch == node.broker_epoch);
         let Some(report) = node.partition.log_report().filter(|_| node.up && is_active) else { return };
@@ -994,29 +1003,29 @@ impl World {
         self.seen.log_elections += u64::from(self.controller.now().state.leader != before);
     }
 
-    fn check_lag(&mut self, at: usize) {
-        if self.nodes[at].up {
-            self.nodes[at].partition.check_lag();
+    fn check_lag(&mut self, index: usize) {
+        if self.nodes[index].up {
+            self.nodes[index].partition.check_lag();
         }
     }
 
-    fn fence(&mut self, at: usize) {
-        self.controller.fence(self.nodes[at].id);
+    fn fence(&mut self, index: usize) {
+        self.controller.fence(self.nodes[index].id);
     }
 
-    fn crash(&mut self, at: usize) {
-        if !self.nodes[at].up || self.nodes[at].failed {
+    fn crash(&mut self, index: usize) {
+        if !self.nodes[index].up || self.nodes[index].failed {
             return;
         }
         self.seen.crashes += 1;
-        let kept = self.rng.random_range(0..=self.nodes[at].store.queued());
+        let kept = self.rng.random_range(0..=self.nodes[index].store.queued());
         if self.chance(20) {
             // A report of its store is still on the way.
-            let (from, epoch, online) = (self.nodes[at].id, self.nodes[at].broker_epoch, self.chance(50));
-            let directory = directory(from, self.nodes[at].disk_number);
+            let (from, epoch, online) = (self.nodes[index].id, self.nodes[index].broker_epoch, self.chance(50));
+            let directory = directory(from, self.nodes[index].disk_number);
             self.late.push(Packet::Directory { from, epoch, directory, online });
         }
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         node.store.crash(kept);
         node.store.reopen().expect("reopens");
         (node.up, node.unreported) = (false, None);
@@ -1032,7 +1041,7 @@ impl World {
         let (id, epoch) = (node.id, node.broker_epoch);
         (node.partition, node.context, node.events, node.service) = open(id, &node.store, epoch, &clock);
         for producer in &mut self.producers {
-            if producer.to == at {
+            if producer.to == index {
                 producer.disconnect();
             }
         }
@@ -1043,37 +1052,37 @@ impl World {
     }
 
     /// Restarts and registers a dead broker, or lets a running one report or reopen its store.
-    fn restart(&mut self, at: usize) {
-        let id = self.nodes[at].id;
-        if !self.nodes[at].up {
-            let state = self.lose_disk(at);
-            let epoch = self.controller.register(id, directory(id, self.nodes[at].disk_number), state);
+    fn restart(&mut self, index: usize) {
+        let id = self.nodes[index].id;
+        if !self.nodes[index].up {
+            let state = self.lose_disk(index);
+            let epoch = self.controller.register(id, directory(id, self.nodes[index].disk_number), state);
             let clock = Arc::clone(&self.clock);
-            let node = &mut self.nodes[at];
+            let node = &mut self.nodes[index];
             node.store.reopen().expect("reopens");
             (node.partition, node.context, node.events, node.service) = open(id, &node.store, epoch, &clock);
             (node.up, node.broker_epoch, node.applied, node.disk) = (true, epoch, 0, None);
-        } else if self.nodes[at].unreported.is_some() && self.chance(50) {
-            self.report_store(at);
-        } else if self.nodes[at].failed {
-            self.reopen(at);
+        } else if self.nodes[index].unreported.is_some() && self.chance(50) {
+            self.report_store(index);
+        } else if self.nodes[index].failed {
+            self.reopen(index);
         }
     }
 
     /// Sometimes gives a dead broker an empty disk, unless it has the last copy of a committed
     /// record. The disk is either wiped and keeps its id, or is a new one.
-    fn lose_disk(&mut self, at: usize) -> DirectoryState {
-        let id = self.nodes[at].id;
+    fn lose_disk(&mut self, index: usize) -> DirectoryState {
+        let id = self.nodes[index].id;
         if self.healing || !self.chance(25) || !self.controller.can_spare(id) {
             return DirectoryState::Online;
         }
         self.seen.lost_disks += 1;
-        self.nodes[at].lost_records = self.disk(at);
-        self.nodes[at].store = self.empty_store();
+        self.nodes[index].lost_records = self.disk(index);
+        self.nodes[index].store = self.empty_store();
         if self.chance(50) {
             return DirectoryState::LogLost;
         }
-        self.nodes[at].disk_number += 1;
+        self.nodes[index].disk_number += 1;
         DirectoryState::Online
     }
 
@@ -1082,9 +1091,9 @@ impl World {
         MemoryStore::new(DirectoryId::NONE, ClusterId::NONE, Arc::new(move || clock.now()))
     }
 
-    /// Reports the store's state to the controller, as the store keeper does.
-    fn report_store(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
+    /// Reports the store's state to the controller, as a real broker does after a disk failure.
+    fn report_store(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         if let Some(unreported) = node.unreported.take() {
             let disk = directory(node.id, node.disk_number);
             self.controller.update_directory(
@@ -1096,8 +1105,8 @@ impl World {
         }
     }
 
-    fn reopen(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
+    fn reopen(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         node.store.reopen().expect("reopens");
         let store = Arc::clone(&node.store) as Arc<dyn LogStore>;
         let directory = LogDirectory::open(store, LogConfig::default(), 0).expect("opens");
@@ -1108,19 +1117,19 @@ impl World {
         // Apply the known metadata again. The controller may learn of the reopen later.
         let applied = node.applied;
         if applied > 0 {
-            self.apply(at, applied);
+            self.apply(index, applied);
         }
         match self.chance(30) {
-            true => self.register_again(at),
-            false if self.chance(60) => self.report_store(at),
+            true => self.register_again(index),
+            false if self.chance(60) => self.report_store(index),
             false => {}
         }
     }
 
-    fn register_again(&mut self, at: usize) {
-        let disk = directory(self.nodes[at].id, self.nodes[at].disk_number);
-        let epoch = self.controller.register(self.nodes[at].id, disk, DirectoryState::Online);
-        let node = &mut self.nodes[at];
+    fn register_again(&mut self, index: usize) {
+        let disk = directory(self.nodes[index].id, self.nodes[index].disk_number);
+        let epoch = self.controller.register(self.nodes[index].id, disk, DirectoryState::Online);
+        let node = &mut self.nodes[index];
         (node.broker_epoch, node.unreported) = (epoch, None);
         node.context.set_broker_epoch(epoch);
         // A fetcher keeps the broker epoch that it was created with.
@@ -1138,38 +1147,39 @@ impl World {
         }
     }
 
-    fn fail_store(&mut self, at: usize) {
-        if !self.nodes[at].up || self.nodes[at].failed || self.nodes[at].store.queued() == 0 {
+    fn fail_store(&mut self, index: usize) {
+        if !self.nodes[index].up || self.nodes[index].failed || self.nodes[index].store.queued() == 0 {
             return;
         }
         self.seen.store_failures += 1;
-        self.disk(at);
-        let kept = self.rng.random_range(0..=self.nodes[at].store.queued());
-        self.nodes[at].store.inject(Fault::FsyncFails { kept });
-        self.nodes[at].store.commit();
+        self.disk(index);
+        let kept = self.rng.random_range(0..=self.nodes[index].store.queued());
+        self.nodes[index].store.inject(Fault::FsyncFails { kept });
+        self.nodes[index].store.commit();
     }
 
     /// Processes all pending events and acknowledgements.
     fn settle(&mut self) {
+        // A follower *holds* its log if the leader lacks committed records; see `rollback`.
         let held = self.nodes.iter().find(|node| node.partition.log().held_from().is_some());
         if let Some(node) = held.filter(|_| !self.has_rolled_back) {
             let what = format!("{} holds although no disk was rolled back", node.id);
             self.violation.get_or_insert(Violation::new("needless_hold", what));
         }
-        for at in 0..3 {
+        for index in 0..3 {
             loop {
-                let events = std::mem::take(&mut *self.nodes[at].events.0.lock());
+                let events = std::mem::take(&mut *self.nodes[index].events.0.lock());
                 if events.is_empty() {
                     break;
                 }
                 for event in events {
-                    self.on_event(at, event);
+                    self.on_event(index, event);
                 }
             }
         }
-        for at in 0..PRODUCERS {
+        for index in 0..PRODUCERS {
             let mut acked = Vec::new();
-            for batch in &mut self.producers[at].window {
+            for batch in &mut self.producers[index].window {
                 let Flight::Waiting(offset, wait) = &mut batch.state else { continue };
                 match wait.try_result() {
                     None => {}
@@ -1183,25 +1193,25 @@ impl World {
                 }
             }
             for (value, offset) in acked {
-                self.acknowledged(at, value, offset);
+                self.acknowledged(index, value, offset);
             }
         }
     }
 
-    fn acknowledged(&mut self, at: usize, value: u64, offset: i64) {
+    fn acknowledged(&mut self, index: usize, value: u64, offset: i64) {
         self.seen.acks += 1;
         let holds = |records: &[Record]| records.iter().any(|(o, _, v)| (*o, *v) == (offset, value));
         let copies = (0..3).filter(|node| holds(&self.disk(*node)) || holds(&self.nodes[*node].lost_records)).count();
         if let Err(violation) = self.invariants.acked.acknowledged(value, offset, copies, MIN_INSYNC) {
             self.violation.get_or_insert(violation);
         }
-        let producer = &mut self.producers[at];
+        let producer = &mut self.producers[index];
         producer.window.retain(|batch| batch.value != value);
         producer.acked = producer.acked.max(Some(value));
     }
 
-    fn on_event(&mut self, at: usize, event: Event) {
-        let node = &mut self.nodes[at];
+    fn on_event(&mut self, index: usize, event: Event) {
+        let node = &mut self.nodes[index];
         let followers: Vec<NodeId> =
             node.partition.with_leader(|term| term.follower_ids().collect()).unwrap_or_default();
         match event {
@@ -1210,7 +1220,7 @@ impl World {
             Event::Synced(epoch, synced) => {
                 node.fetchers.values_mut().for_each(|fetcher| fetcher.synced(PARTITION, epoch, synced));
             }
-            Event::Proposal(proposal) => self.submit(at, proposal),
+            Event::Proposal(proposal) => self.submit(index, proposal),
             Event::StoreFailed => {
                 node.partition.store_failed();
                 (node.failed, node.unreported) = (true, Some(UnreportedChange::Offline));
@@ -1219,8 +1229,9 @@ impl World {
         }
     }
 
-    fn disk(&mut self, at: usize) -> Vec<Record> {
-        let node = &mut self.nodes[at];
+    /// The synced records of a broker. For a failed store, those that it had when it failed.
+    fn disk(&mut self, index: usize) -> Vec<Record> {
+        let node = &mut self.nodes[index];
         let log = node.partition.log();
         let offsets = log.offsets();
         if let Some((_, disk)) = node.disk.as_ref().filter(|(end, _)| *end == offsets.synced_end || node.failed) {
@@ -1239,8 +1250,8 @@ impl World {
         if let Some(violation) = self.violation.take() {
             return Err(violation);
         }
-        for at in 0..3 {
-            let node = &self.nodes[at];
+        for index in 0..3 {
+            let node = &self.nodes[index];
             if let (true, (Role::Leader, epoch)) = (node.up, node.partition.role()) {
                 let high_watermark = node.partition.high_watermark();
                 let from = self.invariants.committed.all().last_key_value().map_or(0, |(last, _)| (*last - 8).max(0));
@@ -1265,9 +1276,9 @@ impl World {
                 }
             }
             for id in entry.state.isr.iter().chain(&entry.elr) {
-                let at = Self::index(*id);
-                if !self.nodes[at].failed {
-                    let disk = self.disk(at);
+                let index = Self::index(*id);
+                if !self.nodes[index].failed {
+                    let disk = self.disk(index);
                     candidate(&self.invariants, *id, "in ISR or ELR", &disk)?;
                 }
             }
@@ -1292,25 +1303,25 @@ impl World {
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.healing = true;
         let first_new_value = self.next_value;
-        for at in 0..3 {
-            while !self.nodes[at].up || self.nodes[at].failed || self.nodes[at].unreported.is_some() {
-                self.restart(at);
+        for index in 0..3 {
+            while !self.nodes[index].up || self.nodes[index].failed || self.nodes[index].unreported.is_some() {
+                self.restart(index);
             }
         }
         for _ in 0..3000 {
             self.clock.0.fetch_add(5, Ordering::Relaxed);
             self.controller.at(self.clock.now());
             self.steps += 1;
-            for at in 0..3 {
-                self.apply_some(at);
-                self.heartbeat(at);
-                self.check_lag(at);
-                self.apply_received(at);
-                self.tick(at);
-                self.nodes[at].store.commit();
+            for index in 0..3 {
+                self.apply_some(index);
+                self.heartbeat(index);
+                self.check_lag(index);
+                self.apply_received(index);
+                self.tick(index);
+                self.nodes[index].store.commit();
                 self.settle();
                 // Never force a response: progress must not depend on a long poll's timeout.
-                self.respond_to_parked(at, false);
+                self.respond_to_parked(index, false);
             }
             while !self.network.is_empty() {
                 self.deliver();
@@ -1329,6 +1340,8 @@ impl World {
         Err(stuck(format!("after healing: {:?} {roles:?}", self.controller.now())))
     }
 
+    /// Whether all replicas have equal synced ends and are in the ISR (unless their disk is marked
+    /// as slow), and no produce is waiting.
     fn is_whole(&self) -> bool {
         let ends: Vec<i64> = self.nodes.iter().map(|node| node.partition.log().offsets().synced_end).collect();
         let cluster = &self.controller.images.last().expect("there is a first entry").cluster;

@@ -47,11 +47,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use uuid::Uuid;
 
+/// The broker under test.
 pub const ME: NodeId = NodeId(1);
 pub const OTHER: NodeId = NodeId(2);
 pub const TOPIC: TopicId = TopicId(Uuid::from_u128(7));
 pub const OTHER_TOPIC: TopicId = TopicId(Uuid::from_u128(8));
+/// Partition 0 of `TOPIC`.
 pub const P: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
+/// Partition 0 of `OTHER_TOPIC`.
 pub const Q: TopicIdPartition = TopicIdPartition { topic_id: OTHER_TOPIC, partition: 0 };
 
 /// Cleans every committed record at once, and expires tombstones soon.
@@ -144,6 +147,7 @@ pub struct Wire {
     shortens_runs: Arc<AtomicBool>,
 }
 
+/// The connection of the broker with this id to a `Wire`.
 struct End(NodeId, Wire);
 
 impl Carrier for End {
@@ -197,7 +201,7 @@ impl Wire {
         self.lanes.lock().remove(&node);
     }
 
-    /// Makes all brokers return only the first 100 batches of a run.
+    /// Makes all brokers return only the first 100 batches that a repair requests.
     pub fn shorten_runs(&self) {
         self.shortens_runs.store(true, Ordering::Relaxed);
     }
@@ -237,6 +241,7 @@ impl Log {
         log
     }
 
+    /// Appends one entry, without publishing it to any broker.
     pub fn entry(&mut self, records: &[MetadataRecord]) -> MetadataDelta {
         let mut delta = MetadataDelta::new(self.0.clone());
         let index = MetadataOffset(self.0.offset.0 + 1);

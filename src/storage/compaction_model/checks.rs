@@ -1,4 +1,6 @@
 //! What a compacted log must have in common with its uncleaned history.
+//!
+//! Below the *clean offset*, each key occurs at most once and no record depends on a marker.
 
 use super::history::History;
 use super::{LIMITS, VALUE_BYTES_MAX};
@@ -67,11 +69,14 @@ impl Expected<'_> {
         check_cached_read(log)?;
 
         let bytes = batches.iter().map(RecordBatch::size).sum::<usize>() as u64;
+        // After a deletion, the size may still count deleted batches of the first time index chunk.
         let slack = if log_start == 0 { 0 } else { CHUNK_BYTES + 4 * VALUE_BYTES_MAX as u64 };
         let size = log.size_bytes();
         ensure(!is_settled || (bytes..=bytes + slack).contains(&size), "size", || format!("{size} instead of {bytes}"))
     }
 
+    /// Compaction keeps each batch's offsets, leader epoch and producer fields, and changes nothing
+    /// from the last stable offset on.
     fn check_identity(&self, batches: &[RecordBatch], stable_end: i64) -> Result<(), Violation> {
         let identity = |h: &RecordBatchHeader| {
             (h.base_offset, h.partition_leader_epoch, h.producer_id, h.producer_epoch, h.base_sequence)

@@ -3,6 +3,9 @@
 //!
 //! `history` is the uncleaned log, and `checks` compares the two. They run after every operation,
 //! and after every write also on the log that a crash at that moment would leave.
+//!
+//! The *horizon* is the offset below which all replicas are clean, so that tombstones and markers
+//! may be removed.
 
 mod checks;
 mod history;
@@ -196,6 +199,7 @@ impl Run<'_> {
     fn produce(&mut self) {
         let codec = Compression::from_id(self.random.random_range(0..16)).unwrap_or_default();
         let mut builder = RecordBatchBuilder::new().compression(codec);
+        // A negative number stands for a producer without an id.
         let producer = self.random.random_range(-2..PRODUCERS);
         if producer >= 0 {
             let (epoch, sequence) = self.history.next_of(producer);
@@ -257,6 +261,7 @@ impl Run<'_> {
         self.now_ms += ms;
     }
 
+    /// Acts as if all other replicas had cleaned as far as this one.
     fn raise_horizon(&mut self) {
         self.log.update_compaction_state(|state, _| state.horizon = state.clean_offset).unwrap();
     }

@@ -1,4 +1,6 @@
-//! The pacer on a model of a cloud volume with 3,000 IOPS and 125 MB/s, and a burst of 50 ms.
+//! Tests the pacer, which limits background I/O so that produces and fetches (the *foreground*)
+//! stay fast. It runs on a model of a cloud volume with 3,000 IOPS and 125 MB/s, and a burst of 50
+//! ms.
 
 use super::pacer::{MIB, Pacer};
 use super::*;
@@ -145,6 +147,8 @@ fn steps_grow_for_a_copy_that_waits_only_for_the_network() {
     assert_eq!(pacer.step_bytes(IoClass::Copy, 2 << 20), 2 << 20);
 }
 
+/// The *floor* is the least rate of background work, which rises with the bytes that producers
+/// write.
 #[test]
 fn received_copies_do_not_raise_the_floor_and_a_refused_one_is_forgotten() {
     let cost = IoCost { operations: 1, bytes: 10 * MIB as u64 };

@@ -1,4 +1,6 @@
-//! Tiering in the model: two starts, exports, and restarts at an exported checkpoint.
+//! The tiered storage operations of the log's model test. A tiered log has a log start and a *local
+//! start*, its first offset on disk. An *export* reads a range for upload, with a *checkpoint* of
+//! the log's state at its end, from which a new replica can restart.
 
 use super::transactions::{consume, transactions_of};
 use super::{MemoryDisk, Op, Run, run};

@@ -1,4 +1,5 @@
-//! Transactions in the model: verified writes, markers, late copies of both, and producer expiry.
+//! Transactions in the log's model test: verified writes, markers, late copies of both, and
+//! producer expiry.
 //!
 //! The model derives every transaction from its batches alone. After each step it checks the last
 //! stable offset, and what a `read_committed` consumer keeps of the log.
@@ -54,10 +55,10 @@ pub enum Source {
 pub(super) struct Verifications {
     /// False once the log has followed or was reopened in the current leader epoch.
     pub is_leader: bool,
-    pending: BTreeMap<i64, Pending>,
+    pending: BTreeMap<i64, PendingVerification>,
 }
 
-struct Pending {
+struct PendingVerification {
     guard: VerificationGuard,
     leader_epoch: i32,
     /// A version 1 marker came after it.
@@ -65,7 +66,7 @@ struct Pending {
 }
 
 /// What the log knows of a producer.
-struct Known {
+struct KnownProducer {
     epoch: i16,
     next_sequence: i32,
     coordinator_epoch: i32,
@@ -154,7 +155,7 @@ pub(super) fn consume(read: &LogRead, mut aborted: Vec<AbortedTransaction>) -> V
 }
 
 impl Source {
-    fn coordinator_epoch(self, known: &Known) -> i32 {
+    fn coordinator_epoch(self, known: &KnownProducer) -> i32 {
         match self {
             Self::Coordinator | Self::Leader => known.coordinator_epoch.max(5),
             Self::NewCoordinator => known.coordinator_epoch.max(5) + 1,
@@ -170,7 +171,7 @@ impl Run<'_> {
             TransactionOp::Write(producer_id, source) => self.write(producer_id, source),
             TransactionOp::End { producer_id, committed, source } => self.end(producer_id, committed, source),
             TransactionOp::RepeatMarker(producer_id) => {
-                let Known { epoch, coordinator_epoch, is_open, .. } = self.known(producer_id);
+                let KnownProducer { epoch, coordinator_epoch, is_open, .. } = self.known(producer_id);
                 let marker = TransactionMarker::new(producer_id, epoch, coordinator_epoch, true);
                 let refusal = AppendError::InvalidProducerEpoch { producer_id, epoch, current: epoch };
                 self.append_marker(marker, Source::Coordinator, is_open.then(|| refusal.into()));
@@ -193,7 +194,7 @@ impl Run<'_> {
         }
     }
 
-    fn known(&self, producer_id: i64) -> Known {
+    fn known(&self, producer_id: i64) -> KnownProducer {
         let producers = self.log.producers();
         let entry = producers.producers().get(&producer_id);
         let written = || self.model.batches.iter().map(|(header, _)| header).filter(|h| h.producer_id == producer_id);
@@ -202,7 +203,7 @@ impl Run<'_> {
         // A producer that the log has forgotten restarts its sequence in a new epoch.
         let restarts =
             next_sequence == 0 && written().any(|header| header.producer_epoch == epoch && !header.is_control());
-        Known {
+        KnownProducer {
             epoch: epoch + i16::from(restarts),
             next_sequence,
             coordinator_epoch: producers.coordinator_epoch(producer_id),
@@ -222,7 +223,7 @@ impl Run<'_> {
         let guard = self.log.begin_verification(producer_id, known.epoch, LeaderEpoch(self.epoch)).unwrap();
         assert_eq!(guard.is_none(), known.is_open);
         if let Some(guard) = guard {
-            let pending = Pending { guard, leader_epoch: self.epoch, has_ended: false };
+            let pending = PendingVerification { guard, leader_epoch: self.epoch, has_ended: false };
             self.verifications.pending.entry(producer_id).or_insert(pending);
         }
     }
@@ -242,8 +243,9 @@ impl Run<'_> {
             }
             pending.has_ended.then_some(Refusal::InvalidTxnState("the batch is not part of an ongoing transaction"))
         });
-        let verified =
-            |pending: Pending| pending.guard.verified(source.coordinator_epoch(&known), bumps_epoch(producer_id));
+        let verified = |pending: PendingVerification| {
+            pending.guard.verified(source.coordinator_epoch(&known), bumps_epoch(producer_id))
+        };
         self.append(batch, source, TransactionCheck::Data(pending.map(verified)), refusal);
     }
 

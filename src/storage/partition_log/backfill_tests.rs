@@ -1,4 +1,7 @@
 //! A log that is backfilled below its local start equals one that never deleted those batches.
+//!
+//! The *local start* of a tiered log is its first offset on disk. A *backfill* puts downloaded
+//! batches back below it, newest first. A *piece* is the batches of one write.
 
 use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;

@@ -1,4 +1,7 @@
 //! Detection and repair of damaged batches, and operations that race with a repair.
+//!
+//! The log *notes* the damaged batches that a read or the *scrub*, a background read of all
+//! batches, has found.
 
 use super::super::LogStore;
 use super::super::batch_header::testing::TestBatch;
@@ -50,6 +53,7 @@ fn rig() -> Rig {
 }
 
 impl Rig {
+    /// Flips a bit in byte `at` of the stored batch that ends at `last_offset`.
     fn corrupt(&self, last_offset: i64, at: usize) {
         self.store.corrupt_batch(LocalPartitionId(0), LogClass::Hours1, last_offset, at);
     }
@@ -284,6 +288,7 @@ fn a_flipped_bit_anywhere_in_a_batch_leaves_its_log_open_with_the_same_state() {
     };
     let intact = state_after_open();
     assert_eq!(intact.0, None);
+    // A second `corrupt` of the same byte restores it.
     for (at, last_offset) in (0..batches[0].len()).flat_map(|at| [1, 3, 5].map(|last_offset| (at, last_offset))) {
         store.corrupt(partition, last_offset, at);
         assert_eq!(state_after_open(), intact, "byte {at} of the batch that ends at {last_offset}");

@@ -1,4 +1,5 @@
-//! Mirrored batches on leaders, followers and replays.
+//! Tests how a log stores batches that a mirror copies from another cluster (the *source*), on
+//! leaders, on followers and after a restart. At the *switch*, the log becomes writable.
 
 use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;
@@ -9,6 +10,7 @@ use rookery_protocol::batch::{ControlRecordType, HEADER_BYTES, RecordBatch, Reco
 use rookery_raft::mirror::{EpochRange, MirrorHistory, Truncation};
 
 const PRODUCER: i64 = 7;
+/// The log is mirrored from this leader epoch until `WRITABLE`.
 const MIRRORED: LeaderEpoch = LeaderEpoch(2);
 const WRITABLE: LeaderEpoch = LeaderEpoch(4);
 
@@ -42,7 +44,7 @@ fn control(offset: i64, kind: ControlRecordType) -> Bytes {
     builder.build().unwrap().into_bytes()
 }
 
-fn copy(rig: &Rig, batches: &[Bytes]) -> Result<i64, AppendError> {
+fn append_mirrored(rig: &Rig, batches: &[Bytes]) -> Result<i64, AppendError> {
     let end = rig.log.append_mirrored(&batches.concat(), MIRRORED, rig.log.end().offset, 0);
     rig.store.commit();
     end
@@ -72,7 +74,7 @@ fn on_every_replica(leader: &Rig, check: impl Fn(&Rig)) {
 fn a_batch_keeps_its_bytes_and_an_epoch_that_starts_at_a_gap_is_the_same_on_all_replicas() {
     let rig = mirror();
     rig.log.assign_leader_epoch(MIRRORED).unwrap();
-    assert_eq!(copy(&rig, &[idempotent(5, 2), idempotent(9, 1), idempotent(10, 1).slice(..30)]), Ok(10));
+    assert_eq!(append_mirrored(&rig, &[idempotent(5, 2), idempotent(9, 1), idempotent(10, 1).slice(..30)]), Ok(10));
     let mut expected = idempotent(5, 2).to_vec();
     expected[12..16].copy_from_slice(&MIRRORED.0.to_be_bytes());
     on_every_replica(&rig, |rig| assert_eq!(stored(rig)[1], expected));
@@ -82,8 +84,11 @@ fn a_batch_keeps_its_bytes_and_an_epoch_that_starts_at_a_gap_is_the_same_on_all_
 fn only_the_first_batch_may_begin_below_the_log_end() {
     let rig = mirror();
     rig.log.restart_mirrored(6, MIRRORED, rig.log.end()).unwrap();
-    assert_eq!(copy(&rig, &[idempotent(5, 3)]), Ok(8));
-    assert_eq!(copy(&rig, &[idempotent(7, 3)]), Err(AppendError::NotAtLogEnd { base_offset: 7, log_end: 8 }));
+    assert_eq!(append_mirrored(&rig, &[idempotent(5, 3)]), Ok(8));
+    assert_eq!(
+        append_mirrored(&rig, &[idempotent(7, 3)]),
+        Err(AppendError::NotAtLogEnd { base_offset: 7, log_end: 8 })
+    );
     assert_eq!(rig.restarted(0).log.offsets(), LogOffsets { log_start: 6, log_end: 8, synced_end: 8 });
 }
 
@@ -97,8 +102,11 @@ fn a_copy_stops_exactly_at_an_invalid_batch() {
     // The base offset, the length, the magic byte and a record.
     for invalid in [flipped(0), flipped(8), flipped(16), flipped(HEADER_BYTES), control(1, ControlRecordType::Abort)] {
         let rig = mirror();
-        assert_eq!(copy(&rig, &[idempotent(0, 1), invalid.clone(), idempotent(2, 1)]), Ok(1));
-        assert!(matches!(copy(&rig, &[invalid]), Err(AppendError::CorruptBatch(_) | AppendError::InvalidBatch(_))));
+        assert_eq!(append_mirrored(&rig, &[idempotent(0, 1), invalid.clone(), idempotent(2, 1)]), Ok(1));
+        assert!(matches!(
+            append_mirrored(&rig, &[invalid]),
+            Err(AppendError::CorruptBatch(_) | AppendError::InvalidBatch(_))
+        ));
     }
 }
 
@@ -107,7 +115,7 @@ fn a_local_batch_is_no_duplicate_of_a_mirrored_one() {
     for is_mutated in [false, true] {
         let _planted = is_mutated.then(|| plant(Mutation::KeepForeignProducers));
         let rig = mirror();
-        copy(&rig, &[transactional(0, 50), marker(1, true), idempotent(2, 1)]).unwrap();
+        append_mirrored(&rig, &[transactional(0, 50), marker(1, true), idempotent(2, 1)]).unwrap();
         on_every_replica(&rig, |rig| {
             assert_eq!(rig.log.knows_producer(PRODUCER), is_mutated);
             assert_eq!(produce(rig, idempotent(0, 1), WRITABLE).duplicate, is_mutated);
@@ -119,7 +127,7 @@ fn a_local_batch_is_no_duplicate_of_a_mirrored_one() {
 fn a_source_marker_ends_the_local_transaction_of_an_adopted_log_and_fences_nothing() {
     let rig = mirror();
     produce(&rig, transactional(0, 3), LeaderEpoch(1));
-    copy(&rig, &[marker(1, false), transactional(2, 50), marker(3, true)]).unwrap();
+    append_mirrored(&rig, &[marker(1, false), transactional(2, 50), marker(3, true)]).unwrap();
     on_every_replica(&rig, |rig| {
         assert_eq!(rig.log.last_stable_offset(4), 4);
         assert_eq!(rig.log.aborted_transactions(0..4).unwrap().len(), 1);
@@ -131,7 +139,7 @@ fn a_source_marker_ends_the_local_transaction_of_an_adopted_log_and_fences_nothi
 #[test]
 fn a_transaction_outlasts_an_unknown_control_batch_and_ends_with_the_switch() {
     let rig = mirror();
-    copy(&rig, &[transactional(0, 0), control(1, ControlRecordType::Other(9))]).unwrap();
+    append_mirrored(&rig, &[transactional(0, 0), control(1, ControlRecordType::Other(9))]).unwrap();
     on_every_replica(&rig, |rig| {
         let planted = plant(Mutation::SkipMirrorAbortMarkers);
         assert_eq!(rig.log.abort_open_transactions(MIRRORED, 0), Ok(2));
@@ -148,7 +156,7 @@ fn a_transaction_outlasts_an_unknown_control_batch_and_ends_with_the_switch() {
 #[test]
 fn a_damaged_batch_after_a_gap_is_repaired() {
     let rig = mirror();
-    copy(&rig, &[idempotent(0, 1), idempotent(5, 1)]).unwrap();
+    append_mirrored(&rig, &[idempotent(0, 1), idempotent(5, 1)]).unwrap();
     let intact = stored(&rig);
     rig.store.corrupt(rig.log.topic_id_partition(), 5, HEADER_BYTES);
     let rig = rig.restarted(0);
@@ -161,7 +169,7 @@ fn a_damaged_batch_after_a_gap_is_repaired() {
 #[test]
 fn a_truncation_ends_at_a_batch_and_is_applied_once() {
     let rig = mirror();
-    copy(&rig, &[transactional(0, 0), marker(5, true)]).unwrap();
+    append_mirrored(&rig, &[transactional(0, 0), marker(5, true)]).unwrap();
     let leader_epoch = MIRRORED.next();
     let history = MirrorHistory { truncations: vec![Truncation { offset: 5, leader_epoch }], ..history() };
     assert!(!rig.log.adopt_mirror_history(&history));
@@ -184,7 +192,7 @@ fn a_cleaner_pass_keeps_the_last_committed_value_and_the_open_transaction() {
         builder.build().unwrap().into_bytes()
     };
     let rig = mirror();
-    copy(&rig, &[keyed(2), keyed(5), marker(6, true), keyed(9), marker(12, false), keyed(15)]).unwrap();
+    append_mirrored(&rig, &[keyed(2), keyed(5), marker(6, true), keyed(9), marker(12, false), keyed(15)]).unwrap();
     let bounds = CleanerBounds { high_watermark: 16, last_stable_offset: 15 };
     let mut pass = rig.log.begin_cleaning(&EAGER, bounds, 4096, 1_000_000).unwrap().unwrap();
     while !pass.step(0, LIMITS, 1_000_000).unwrap().is_done {
@@ -203,7 +211,7 @@ fn a_cleaner_pass_keeps_the_last_committed_value_and_the_open_transaction() {
 #[test]
 fn a_log_in_another_directory_is_still_mirrored() {
     let rig = mirror();
-    copy(&rig, &[transactional(3, 0), marker(6, false), transactional(9, 0)]).unwrap();
+    append_mirrored(&rig, &[transactional(3, 0), marker(6, false), transactional(9, 0)]).unwrap();
     let target = rig_with(0);
     let mut moving = LogCopy::begin(rig.log.clone(), target.store.clone()).unwrap();
     while !moving.step(1).unwrap() {

@@ -72,11 +72,11 @@ fn a_new_log_start_takes_a_few_reads_and_none_under_the_lock() {
 
 #[test]
 fn a_log_start_that_was_read_ahead_needs_no_read_although_the_log_has_grown() {
-    let [rig, control] = [follower(200), follower(201)];
+    let [rig, reference] = [follower(200), follower(201)];
     let ahead = rig.log.read_for_log_start(190);
     follow(&rig.log);
     let reads = count_unlocked_reads(&rig);
-    assert_eq!(rig.log.advance_log_start(190, ahead), control.log.advance_log_start(190, Default::default()));
+    assert_eq!(rig.log.advance_log_start(190, ahead), reference.log.advance_log_start(190, Default::default()));
     assert_eq!(reads.load(Ordering::Relaxed), 0);
     rig.log.truncate_to(190, rig.log.end(), 0).unwrap();
     assert_eq!(last_sequence(&rig.log), Some(189));

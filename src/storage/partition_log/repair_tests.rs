@@ -1,4 +1,6 @@
-//! Runs of damaged batches: their discovery, the peer's read, and their repair in one write.
+//! Tests *runs*, the damaged batches that one write repairs: their discovery, the peer's read, and
+//! their repair. The log *notes* each damaged batch that it finds, and a *recheck* reads again to
+//! update those notes.
 
 use super::*;
 use crate::MemoryStore;
@@ -70,40 +72,40 @@ impl Replica {
 
 #[test]
 fn one_read_finds_a_run_and_forgets_stale_notes() {
-    let own = Replica::new("a b cd e f");
-    own.corrupt([1]);
-    own.log.scrub(0, usize::MAX).unwrap();
-    own.corrupt([1, 3, 4]);
-    own.store.set_reads_left(Some(1));
+    let local = Replica::new("a b cd e f");
+    local.corrupt([1]);
+    local.log.scrub(0, usize::MAX).unwrap();
+    local.corrupt([1, 3, 4]);
+    local.store.set_reads_left(Some(1));
     let expected = RecheckOutcome { damaged: vec![3, 4], next: None, is_interrupted: false };
-    assert_eq!(own.log.recheck(1, usize::MAX), Ok(expected));
-    assert_eq!(own.log.damaged().len(), 2);
+    assert_eq!(local.log.recheck(1, usize::MAX), Ok(expected));
+    assert_eq!(local.log.damaged().len(), 2);
 }
 
 #[test]
 fn a_recheck_reads_nothing_that_it_cannot_note() {
-    let own = Replica::new(&"a ".repeat(4000));
-    own.corrupt(0..4000);
+    let local = Replica::new(&"a ".repeat(4000));
+    local.corrupt(0..4000);
     let mut from = 0;
-    while let RecheckOutcome { next: Some(next), is_interrupted, .. } = own.log.recheck(from, usize::MAX).unwrap() {
+    while let RecheckOutcome { next: Some(next), is_interrupted, .. } = local.log.recheck(from, usize::MAX).unwrap() {
         from = next;
         if is_interrupted {
             break;
         }
     }
-    assert_eq!((from, own.log.damaged().len()), (2000, 2000));
-    own.store.set_reads_left(Some(0));
+    assert_eq!((from, local.log.damaged().len()), (2000, 2000));
+    local.store.set_reads_left(Some(0));
     assert_eq!(
-        own.log.recheck(from, 0),
+        local.log.recheck(from, 0),
         Ok(RecheckOutcome { damaged: vec![], next: Some(from), is_interrupted: true })
     );
 }
 
 #[test]
 fn each_copy_of_a_run_is_checked_and_the_usable_ones_take_one_write() {
-    let [own, peer] = [(); 2].map(|()| Replica::new("a bc d e f g hi j k"));
-    own.corrupt([0, 2, 3, 4, 6, 8, 9, 10]);
-    let damaged = own.log.recheck(0, usize::MAX).unwrap().damaged;
+    let [local, peer] = [(); 2].map(|()| Replica::new("a bc d e f g hi j k"));
+    local.corrupt([0, 2, 3, 4, 6, 8, 9, 10]);
+    let damaged = local.log.recheck(0, usize::MAX).unwrap().damaged;
     let mut copies = peer.copies(&damaged);
     let placed =
         |keys, base_offset, epoch| Some(batch_of(keys).place(base_offset, epoch).build().unwrap().into_bytes());
@@ -113,13 +115,13 @@ fn each_copy_of_a_run_is_checked_and_the_usable_ones_take_one_write() {
     copies.insert(9, copies[&8].clone());
     copies.extend(peer.copies(&[5]));
 
-    let results = own.log.repair_run(&copies, 10, None).unwrap();
+    let results = local.log.repair_run(&copies, 10, None).unwrap();
     let queued = copies.keys().zip(results).filter(|(_, result)| result.is_ok()).map(|(last_offset, _)| *last_offset);
     assert_eq!(queued.collect::<Vec<_>>(), [0, 2, 4, 8]);
-    assert_eq!(own.store.commit(), 1);
-    assert_eq!(own.repair_from(&peer), [RepairOutcome::Queued; 4]);
-    own.store.commit();
-    assert_eq!((own.record_offsets(), own.log.damaged()), (peer.record_offsets(), vec![]));
+    assert_eq!(local.store.commit(), 1);
+    assert_eq!(local.repair_from(&peer), [RepairOutcome::Queued; 4]);
+    local.store.commit();
+    assert_eq!((local.record_offsets(), local.log.damaged()), (peer.record_offsets(), vec![]));
 }
 
 #[test]
@@ -147,21 +149,21 @@ fn a_peer_returns_a_bounded_prefix_and_skips_its_own_damage() {
 
 #[test]
 fn a_run_takes_removed_and_rewritten_batches_from_a_peer_that_has_cleaned_more() {
-    let [own, peer] = [(); 2].map(|()| Replica::new("a b cd e abc z"));
+    let [local, peer] = [(); 2].map(|()| Replica::new("a b cd e abc z"));
     peer.clean();
-    own.corrupt([0, 1, 3, 4]);
-    assert_eq!(own.repair_from(&peer), [RepairOutcome::Queued; 4]);
-    assert_eq!(own.store.commit(), 2, "the peer's basis, then the batches");
-    assert_eq!(own.record_offsets(), [3, 4, 5, 6, 7, 8]);
-    assert_eq!(own.log.compaction_state().basis_offset, peer.log.compaction_state().basis_offset);
+    local.corrupt([0, 1, 3, 4]);
+    assert_eq!(local.repair_from(&peer), [RepairOutcome::Queued; 4]);
+    assert_eq!(local.store.commit(), 2, "the peer's basis, then the batches");
+    assert_eq!(local.record_offsets(), [3, 4, 5, 6, 7, 8]);
+    assert_eq!(local.log.compaction_state().basis_offset, peer.log.compaction_state().basis_offset);
 }
 
 #[test]
 fn a_run_takes_only_identical_batches_from_a_peer_that_has_cleaned_less() {
-    let [own, peer] = [(); 2].map(|()| Replica::new("x ab y a z"));
-    own.clean();
-    own.corrupt([0, 2, 3]);
-    assert_eq!(own.repair_from(&peer), [RepairOutcome::Queued, RepairOutcome::Incompatible, RepairOutcome::Queued]);
-    assert_eq!(own.store.commit(), 1);
-    assert_eq!(own.log.recheck(0, usize::MAX).unwrap().damaged, [2]);
+    let [local, peer] = [(); 2].map(|()| Replica::new("x ab y a z"));
+    local.clean();
+    local.corrupt([0, 2, 3]);
+    assert_eq!(local.repair_from(&peer), [RepairOutcome::Queued, RepairOutcome::Incompatible, RepairOutcome::Queued]);
+    assert_eq!(local.store.commit(), 1);
+    assert_eq!(local.log.recheck(0, usize::MAX).unwrap().damaged, [2]);
 }

@@ -1,4 +1,6 @@
-//! Retention by time: quiet logs, the minimum time in storage, and batches of older releases.
+//! Tests retention by time: quiet logs, the minimum time in storage, and batches of older releases.
+//!
+//! A *chunk* is the batches under one entry of the time index, about 64 KiB.
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::log_store::LocalPartitionId;

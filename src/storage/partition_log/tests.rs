@@ -1,5 +1,8 @@
-//! Behaviour that the model test omits: producer errors, notifications, timestamps, failures and
-//! the tail cache.
+//! Tests the behaviour of `PartitionLog` that the model test omits: producer errors, notifications,
+//! timestamps, failures and the tail cache.
+//!
+//! The *tail* cache holds the newest batches in memory. A *chunk* is the batches under one entry of
+//! the time index, about 64 KiB. A *commit* is the store's synced write.
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::batch_header::{checked, header_of};
@@ -443,6 +446,7 @@ fn advancing_the_log_start_frees_whole_chunks_and_is_durable_after_a_commit() {
 
 #[test]
 fn corruption_is_detected_also_in_header_fields_outside_the_crc() {
+    // Bytes of the base offset, the leader epoch, the base timestamp and the records.
     for at in [3, 13, 30, 65] {
         let rig = rig_with(0);
         rig.timed(1, 100);
@@ -511,6 +515,7 @@ fn a_power_loss_with_os_durability_loses_unsynced_appends_and_marks_the_log_in_d
     assert!(directory.in_doubt().is_empty());
 }
 
+/// A *hold* keeps a diverged log from being truncated, and lasts across restarts.
 #[test]
 fn the_end_of_a_hold_is_stored_although_the_queue_is_full() {
     let rig = rig();
@@ -525,6 +530,8 @@ fn the_end_of_a_hold_is_stored_although_the_queue_is_full() {
     assert_eq!(rig.restarted(0).log.held_from(), None);
 }
 
+/// *Stamping* writes the offset and the leader epoch into the header, in place if no one shares the
+/// buffer.
 #[test]
 fn a_large_batch_is_stamped_and_cached_where_it_was_received() {
     let rig = rig();

@@ -1,4 +1,8 @@
 //! Tiering cases that the model test omits: recorded markers, damage, races and deep truncations.
+//!
+//! An *export* reads a range for upload, with a *checkpoint* of the log's state at its end. The
+//! checkpoint *records* the outcome of each transaction that crosses that end, so that a log that
+//! restarts from it can append the marker. The *local start* is the first offset on disk.
 
 use super::tests::{EVERYTHING, Rig, append_options, rig_with};
 use super::*;

@@ -1,4 +1,8 @@
 //! Transaction cases that the model test omits: refusals, expiry, snapshots and damage.
+//!
+//! A leader takes a *guard* before it verifies a producer's first batch with the coordinator, and
+//! presents it with the append. Versions 1 and 2 are the transaction protocols before and after
+//! KIP-890.
 
 use super::super::batch_header::stamped;
 use super::super::batch_header::testing::TestBatch;

@@ -1,5 +1,5 @@
-//! Flips bits in a table that holds small batches and their keys. A read must return each batch
-//! intact or not at all, and the directory's other logs must keep working.
+//! Flips bits in a RocksDB table that holds small batches and their keys. A read must return each
+//! batch intact or not at all, and the directory's other logs must keep working.
 
 use super::super::batch_header::testing::TestBatch;
 use super::super::error::StorageError;
@@ -18,8 +18,10 @@ use std::sync::{Arc, Barrier};
 const BATCHES: usize = 200;
 const ONE_PASS: ReadLimit = ReadLimit { max_bytes: 1 << 20, at_least_one: true };
 
+/// A closed data directory with two logs, from which each test makes damaged copies.
 struct Image {
     temp: tempfile::TempDir,
+    /// The partition whose table is damaged.
     hit: TopicIdPartition,
     /// A partition in another column family.
     other: TopicIdPartition,
@@ -230,8 +232,8 @@ fn a_table_that_compaction_cannot_read_leaves_the_directory_online() {
     image.assert_other_log_works(&store, &logs(&store));
 }
 
-/// Without checksums, a key that damage has made larger hides later keys from a walk, although
-/// reads still find them.
+/// Without checksums, a key that damage has made larger hides later keys from the garbage
+/// collector's scan, although reads still find them.
 #[test]
 fn no_segment_is_removed_based_on_a_damaged_table() {
     let temp = tempfile::tempdir().unwrap();

@@ -1,5 +1,8 @@
-//! Flips bits in the tables that hold time entries, producer snapshots and aborted transactions.
-//! The logs must behave as they did before.
+//! Flips bits in the RocksDB tables that hold time entries, producer snapshots and aborted
+//! transactions. The logs must behave as they did before.
+//!
+//! A *time entry* describes one *chunk*, about 64 KiB of batches. A *block* is the part of a table
+//! that has one checksum.
 
 use super::RocksDbStore;
 use super::tests::{EVERYTHING, Unobserved, files_ending, leader, logs, new_partition, open, synced};
@@ -26,7 +29,7 @@ const BATCH_BYTES: u64 = PAYLOAD as u64 + 61;
 /// Offsets whose entries are in the first, a middle and the last block.
 const PLACES: [i64; 3] = [1, BATCHES / 2, BATCHES - 1];
 const NOW_MS: i64 = 10_000_000;
-const FIRST: LocalPartitionId = LocalPartitionId(0);
+const FIRST_LOG: LocalPartitionId = LocalPartitionId(0);
 
 struct Disk {
     store: Arc<RocksDbStore>,
@@ -73,8 +76,8 @@ impl Disk {
 
     /// Damages the time entry that covers `offset`, and loads the log again.
     fn damage_time_entry(&self, log: &PartitionLog, offset: i64) -> Arc<PartitionLog> {
-        self.flip(&self.store.time_entries(FIRST, offset..i64::MAX, 1).unwrap()[0].encode());
-        assert!(matches!(self.store.time_entries(FIRST, 0..i64::MAX, usize::MAX), Err(StorageError::Corrupt(_))));
+        self.flip(&self.store.time_entries(FIRST_LOG, offset..i64::MAX, 1).unwrap()[0].encode());
+        assert!(matches!(self.store.time_entries(FIRST_LOG, 0..i64::MAX, usize::MAX), Err(StorageError::Corrupt(_))));
         self.load(log.topic_id_partition())
     }
 }
@@ -85,7 +88,7 @@ fn put(log: &Arc<PartitionLog>, batch: Bytes) {
     }
 }
 
-fn written(log: &PartitionLog) {
+fn await_written(log: &PartitionLog) {
     log.when_written().blocking_recv().unwrap().unwrap();
 }
 
@@ -116,7 +119,7 @@ fn retain(log: &Arc<PartitionLog>, retention_ms: i64, retention_bytes: i64) -> i
         let end = log.offsets().log_end;
         if let Some(start) = log.retention_candidate(NOW_MS, retention_ms, retention_bytes, end).unwrap() {
             log.advance_log_start(start, Default::default()).unwrap();
-            written(log);
+            await_written(log);
         }
     }
     log.offsets().log_start
@@ -209,9 +212,9 @@ fn a_copy_gets_the_entries_of_a_damaged_time_block() {
         let disk = Disk::new();
         let log = disk.create();
         put_timed(&log, 0..BATCHES);
-        let entries = disk.store.time_entries(FIRST, 0..i64::MAX, usize::MAX);
+        let entries = disk.store.time_entries(FIRST_LOG, 0..i64::MAX, usize::MAX);
         let log = disk.damage_time_entry(&log, place);
-        assert_eq!(copy_of(&log, 100_000).0.time_entries(FIRST, 0..i64::MAX, usize::MAX), entries);
+        assert_eq!(copy_of(&log, 100_000).0.time_entries(FIRST_LOG, 0..i64::MAX, usize::MAX), entries);
         assert_serves(&log);
     }
 }
@@ -230,7 +233,7 @@ fn compaction_keeps_the_size_exact_with_a_damaged_time_block() {
     assert!(log.cleaner_backlog(&EAGER, bounds, NOW_MS).unwrap().is_due);
     let mut pass = log.begin_cleaning(&EAGER, bounds, 1 << 20, NOW_MS).unwrap().unwrap();
     while !pass.step(200_000, LIMITS, NOW_MS).unwrap().is_done {
-        written(&log);
+        await_written(&log);
         assert_eq!(log.size_bytes(), log.read(0, 100, EVERYTHING).unwrap().size as u64);
     }
     assert!(log.size_bytes() < 62 * BATCH_BYTES);
@@ -261,7 +264,7 @@ fn logs_with_snapshots(disk: &Disk) -> [Arc<PartitionLog>; 3] {
         (0..100).for_each(|id| put(log, TestBatch { producer: Some((id, 0, 0)), ..TestBatch::default() }.build()));
         synced(log);
         log.checkpoint(log.offsets().log_end).unwrap();
-        written(log);
+        await_written(log);
     }
     all
 }
@@ -306,7 +309,7 @@ fn lost_snapshots_fail_only_a_log_with_remote_records() {
             all[1].advance_log_start(BATCHES, Default::default())
         }
         .unwrap();
-        written(&all[1]);
+        await_written(&all[1]);
         disk.flip(&MARKED_PRODUCER.to_be_bytes());
         let failed = all.map(|log| disk.load(log.topic_id_partition()).failure().is_some());
         assert_eq!(failed, [false, is_tiered, false]);
@@ -321,7 +324,7 @@ fn an_undecodable_snapshot_is_replaced_by_an_older_one() {
     log.advance_local_start(1, Default::default()).unwrap();
     let ops =
         smallvec::SmallVec::from([StoreOp::PutProducerSnapshot { offset: 3, snapshot: Bytes::from_static(&[2, 9]) }]);
-    let write = StoreWrite::new(FIRST, Durability::Fsync, ops);
+    let write = StoreWrite::new(FIRST_LOG, Durability::Fsync, ops);
     disk.store.submit(disk.store.generation(), write, Arc::new(Unobserved), 0).unwrap();
     disk.store.reopen().unwrap();
     let loaded = disk.load(log.topic_id_partition());
@@ -344,7 +347,10 @@ fn log_with_damaged_aborted_index(disk: &Disk) -> (Arc<PartitionLog>, Vec<Aborte
     synced(&log);
     let index = log.aborted_transactions(0..log.offsets().log_end).unwrap();
     disk.flip(&index[index.len() / 2].encode());
-    assert!(matches!(disk.store.aborted_transactions(FIRST, 0..i64::MAX, usize::MAX), Err(StorageError::Corrupt(_))));
+    assert!(matches!(
+        disk.store.aborted_transactions(FIRST_LOG, 0..i64::MAX, usize::MAX),
+        Err(StorageError::Corrupt(_))
+    ));
     (disk.load(log.topic_id_partition()), index)
 }
 
@@ -381,7 +387,7 @@ fn exports_and_copies_get_the_entries_of_a_damaged_aborted_index_block() {
         previous = Some(range.checkpoint);
     }
     assert_eq!(from, end);
-    assert_eq!(copy_of(&log, 5000).0.aborted_transactions(FIRST, 0..i64::MAX, usize::MAX), Ok(index));
+    assert_eq!(copy_of(&log, 5000).0.aborted_transactions(FIRST_LOG, 0..i64::MAX, usize::MAX), Ok(index));
     assert_serves(&log);
 }
 
@@ -405,17 +411,17 @@ fn a_flipped_bit_in_the_time_index_or_in_the_last_batch_is_corrected() {
     let log = disk.create();
     put_timed(&log, 0..4);
     put(&log, data(1, 0));
-    written(&log);
+    await_written(&log);
     let store = &disk.store;
-    let times = store.time_entries(FIRST, 0..i64::MAX, 10).unwrap();
+    let times = store.time_entries(FIRST_LOG, 0..i64::MAX, 10).unwrap();
     let last = log.read(4, i64::MAX, EVERYTHING).unwrap().batches.remove(0);
 
     disk.flip_bits(&times[0].encode(), 1);
-    assert_eq!(store.time_entries(FIRST, 0..i64::MAX, 10).unwrap(), times);
+    assert_eq!(store.time_entries(FIRST_LOG, 0..i64::MAX, 10).unwrap(), times);
     disk.flip_bits(&times[0].encode(), 1);
-    assert_eq!(store.last_time_entry_before(FIRST, i64::MAX).unwrap().as_ref(), times.last());
+    assert_eq!(store.last_time_entry_before(FIRST_LOG, i64::MAX).unwrap().as_ref(), times.last());
     disk.flip_bits(&last, 1);
-    assert_eq!(store.last_offset_in(FIRST, LogClass::Hours1, 0..i64::MAX), Ok(Some(4)));
+    assert_eq!(store.last_offset_in(FIRST_LOG, LogClass::Hours1, 0..i64::MAX), Ok(Some(4)));
     assert_eq!(store.damaged_tables(), 0);
 }
 
@@ -434,5 +440,5 @@ fn a_flipped_bit_in_a_snapshot_or_in_the_aborted_index_is_corrected() {
     *damaged.last_mut().unwrap() ^= 3;
     // Restores one of the two bits.
     disk.flip_bits(&damaged, 1);
-    assert!(disk.store.aborted_transactions(FIRST, 0..i64::MAX, usize::MAX).unwrap() == index);
+    assert!(disk.store.aborted_transactions(FIRST_LOG, 0..i64::MAX, usize::MAX).unwrap() == index);
 }

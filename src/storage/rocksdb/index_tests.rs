@@ -1,4 +1,8 @@
-//! Index changes that are committed, but not yet applied to RocksDB.
+//! Tests *pending* index changes: those that are committed to the journal, but not yet applied to
+//! RocksDB.
+//!
+//! A *checkpoint* flushes RocksDB, so that a restart replays the journal only from there. A
+//! *relocation* moves live batches to another file.
 
 use super::RocksDbStore;
 use super::changes::{Changes, FamilyId};

@@ -1,4 +1,7 @@
-//! Damage in the part of the journal that is replayed after a crash.
+//! Tests damage in the part of the journal that is replayed after a crash.
+//!
+//! Each commit is one *record* of the journal: a header, the batches, and the *changes* to the
+//! RocksDB index. Replay starts at the last *checkpoint*, the last flush of that index.
 
 use super::RocksDbStore;
 use super::changes::is_well_formed;
@@ -19,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const HEADER: usize = 40;
+const RECORD_HEADER_BYTES: usize = 40;
 
 fn flip(path: &Path, bit: usize) {
     overwrite(path, bit as u64 / 8, &[fs::read(path).unwrap()[bit / 8] ^ (1 << (bit % 8))]);
@@ -51,7 +54,7 @@ fn one_flipped_bit_anywhere_in_the_last_record_is_corrected() {
     journal.append(&record, numbers, &changes, Durability::Fsync).unwrap();
     let path = newest_journal(temp.path());
     let written = fs::read(&path).unwrap();
-    for byte in 0..HEADER + batches.concat().len() + changes.len() {
+    for byte in 0..RECORD_HEADER_BYTES + batches.concat().len() + changes.len() {
         overwrite(&path, 0, &written);
         flip(&path, byte * 8 + byte % 8);
         let mut applied = Vec::new();
@@ -61,7 +64,10 @@ fn one_flipped_bit_anywhere_in_the_last_record_is_corrected() {
         };
         let synced = replay(&segments, from, CommitNumbers { commit: 0, synced: 0 }, is_well_formed, apply);
         assert_eq!((synced, applied), (Ok(0), vec![(numbers, changes.clone())]), "byte {byte}");
-        assert!(fs::read(&path).unwrap()[HEADER..] == written[HEADER..], "byte {byte} is restored on disk");
+        assert!(
+            fs::read(&path).unwrap()[RECORD_HEADER_BYTES..] == written[RECORD_HEADER_BYTES..],
+            "byte {byte} is restored on disk"
+        );
     }
 }
 
@@ -84,10 +90,11 @@ fn a_flipped_bit_in_each_record_costs_nothing_after_a_kill() {
     let batches = log.read(2, i64::MAX, EVERYTHING).unwrap().batches;
     let content = fs::read(newest_journal(temp.path())).unwrap();
     let length = |at: usize| u32::from_be_bytes(*content[at..].first_chunk().unwrap()) as usize;
+    // All records of a segment begin with the same eight bytes.
     let begins = (0..content.len()).filter(|at| content[*at..].starts_with(&content[..8]));
-    let records: Vec<_> = begins.map(|at| (at, HEADER + length(at + 24) + length(at + 28))).collect();
+    let records: Vec<_> = begins.map(|at| (at, RECORD_HEADER_BYTES + length(at + 24) + length(at + 28))).collect();
     assert!(records.len() > 8);
-    let places: [fn(usize) -> usize; 4] = [|_| 27, |_| HEADER + 3, |bytes| bytes / 2, |bytes| bytes - 1];
+    let places: [fn(usize) -> usize; 4] = [|_| 27, |_| RECORD_HEADER_BYTES + 3, |bytes| bytes / 2, |bytes| bytes - 1];
     for place in places {
         let image = image_of(temp.path());
         records.iter().for_each(|(at, bytes)| flip(&newest_journal(image.path()), (at + place(*bytes)) * 8 + 4));

@@ -1,5 +1,8 @@
 //! Simulates crashes by copying the directory, and altering the copy's journal as a power loss or a
 //! faulty disk could.
+//!
+//! The journal is the store's write-ahead log, and also where batches stay. `recovered` opens a
+//! copy, and returns whether the store reports a *loss* of synced commits, and the log end.
 
 use super::RocksDbStore;
 use super::errors::store_error;

@@ -1,5 +1,5 @@
-//! Unreadable sectors. Each test runs again in a process of its own, in which a preloaded library
-//! fails the reads.
+//! Tests the store on a disk with unreadable sectors. Each test runs again in a process of its own,
+//! in which a preloaded library fails the reads.
 
 use super::journal_tests::{end, image_of, put};
 use super::tests::{EVERYTHING, append, files_ending, logs, new_partition, newest_journal, open, recovered, try_open};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const SECTOR: u64 = 4096;
-const VARIABLE: &str = "FAULTS_SECTORS";
+const CONTROL_FILE_VARIABLE: &str = "FAULTS_SECTORS";
 
 /// The file that controls `tests/faults/clients/sectors.c`.
 pub(super) struct Disk(File);
@@ -49,7 +49,7 @@ impl Disk {
 }
 
 pub(super) fn with_disk(test: impl FnOnce(&Disk)) {
-    if let Some(control) = std::env::var_os(VARIABLE) {
+    if let Some(control) = std::env::var_os(CONTROL_FILE_VARIABLE) {
         return test(&Disk(File::options().read(true).write(true).open(control).unwrap()));
     }
     let temp = tempfile::tempdir().unwrap();
@@ -59,7 +59,7 @@ pub(super) fn with_disk(test: impl FnOnce(&Disk)) {
     fs::write(&control, [0; 16]).unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--show-output", "--exact", std::thread::current().name().unwrap()]);
-    let output = command.env("LD_PRELOAD", library).env(VARIABLE, control).output().unwrap();
+    let output = command.env("LD_PRELOAD", library).env(CONTROL_FILE_VARIABLE, control).output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     println!("{report}{}", String::from_utf8_lossy(&output.stderr));
     assert!(report.contains("ok. 1 passed"));

@@ -72,6 +72,7 @@ pub(super) fn logs(store: &Arc<RocksDbStore>) -> LogDirectory {
     LogDirectory::open(store.clone(), config, 0).unwrap()
 }
 
+/// Waits until the whole log is synced.
 pub(super) fn synced(log: &Arc<PartitionLog>) {
     log.when_synced(log.offsets().log_end).blocking_recv().unwrap().unwrap();
 }
@@ -85,6 +86,7 @@ pub(super) fn leader() -> LeaderAppend {
     }
 }
 
+/// Appends `count` batches with `payload` bytes each, and syncs each one.
 pub(super) fn append(log: &Arc<PartitionLog>, count: usize, payload: usize) {
     for i in 0..count {
         let batch = TestBatch { payload: vec![i as u8; payload], ..TestBatch::default() }.build();
@@ -144,6 +146,7 @@ pub(super) fn killed(count: usize) -> (tempfile::TempDir, TopicIdPartition) {
     (image, partition)
 }
 
+/// Opens `image`, and returns whether the store reports a loss, and the partition's log end.
 pub(super) fn recovered(image: &Path, partition: TopicIdPartition) -> (bool, i64) {
     let store = open(image);
     let end = logs(&store).get(&partition).map_or(0, |log| {

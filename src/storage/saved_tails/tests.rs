@@ -1,4 +1,6 @@
 //! Tests the files of saved tails: their stored bytes, their listing, and the detection of damage.
+//!
+//! A *saved tail* holds the records that a replica has removed from the end of a diverged log.
 
 use super::format::{END, put_frame};
 use super::*;

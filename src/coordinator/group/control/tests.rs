@@ -1,5 +1,10 @@
 //! Tests the pausing and resuming of running groups, and the moving of their offsets, in the cases
 //! that the simulation in `consumer/simulation/control.rs` does not reach.
+//!
+//! An operation waits until the members have released their partitions, and removes those that take
+//! too long. A *skip* is a move that names the offset which it expects, and a *reset* is one that
+//! does not. After a move, a *guard* refuses commits until the partition's next owner has fetched
+//! the new offset. A *fence* then still refuses the late transactional commits of a removed member.
 
 use super::*;
 use crate::group::bench::{self, Bench};
@@ -13,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const TOPIC: &str = "orders";
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Starts `action` on the group `g`, or with `None` only reads its status.
 fn send(b: &mut Bench, action: Option<ControlAction>) -> Result<ControlStatus, ControlError> {
     static OPERATIONS: AtomicU64 = AtomicU64::new(1);
     let operation = action.map(|action| ControlOperation {

@@ -1,4 +1,8 @@
 //! Tests the group offsets that a mirror copies for the topic `orders`.
+//!
+//! A *queue* is a share group. An offset is *held* while it may be ahead of the copied records, and
+//! then never moves a group past a record. A *ticket* from the shard lets it refuse delayed
+//! requests. At the *switch*, the topic stops being mirrored.
 
 use super::*;
 use crate::group::modern::fixture::Fixture;
@@ -46,6 +50,7 @@ impl Mirrored {
         self.fixture.publish(&[]);
     }
 
+    /// Lets the mirror take over the existing topic, after a truncation to `truncate_to`.
     fn adopt(&mut self, truncate_to: Option<i64>) {
         let spec = MirrorSpec {
             source: vec!["source:9092".into()],
@@ -100,6 +105,7 @@ impl Mirrored {
         request
     }
 
+    /// Stores `offset` as the source cluster's offset for the group `id`, and returns any conflict.
     fn copy(&mut self, id: &str, offset: Option<i64>) -> Option<Conflict> {
         let request = self.request(id, offset);
         let ShardResult::Stored { mut conflicts, .. } = self.send(&request) else { panic!("not stored") };

@@ -1,5 +1,6 @@
 //! Tests how group offsets are captured from one shard for a restore point and imported into
-//! another. Only partition 0 of `a` has a pointer to uploaded records.
+//! another. Only partition 0 of `a` has records in the tiered storage bucket. A *queue* is a share
+//! group.
 
 use super::*;
 use crate::MemoryLog;
@@ -32,7 +33,7 @@ fn partition(bench: &Bench) -> TopicIdPartition {
     TopicIdPartition { topic_id: bench.image.topics.id_of("a").unwrap(), partition: 0 }
 }
 
-/// An empty shard that awaits its import.
+/// An empty shard that awaits its import. The uploaded records end at the offset `end`.
 fn target(source: &Bench, end: i64) -> Bench {
     let claim = BucketClaim { pending_groups: Some(POINT.into()), ..Default::default() };
     let pointer = RemotePointer { end, last_epoch: LeaderEpoch(3), ..Default::default() };

@@ -3,6 +3,9 @@
 //! After every step the shard must agree with a model that keeps the whole history: a partition's
 //! offset is its last record that is plain or belongs to a committed transaction.
 //! Responses and effects must wait for the high watermark.
+//!
+//! A *rewrite* is the runtime's compaction: it appends the live records of the oldest batches
+//! again. An *effect* is I/O that the shard starts once its records are committed.
 
 use super::{TransactionalCommit, marker_write, offsets_write};
 use crate::batch::LogBatch;

@@ -1,4 +1,4 @@
-//! Transactional offsets through the runtime, on a log in memory.
+//! Tests TxnOffsetCommit and its markers in the group coordinator, on an in-memory log.
 
 use super::*;
 use crate::group::{FetchTopic, FetchingMember, GroupConfig, OffsetFetchRequest, bench};
@@ -51,6 +51,7 @@ impl Fixture {
         Box::new(move |batch, epoch| Ok(log.append(0, epoch, batch).now_or_never().unwrap().unwrap()))
     }
 
+    /// A TxnOffsetCommit of `producer_id`.
     async fn send(&self, producer_id: i64, offsets: OffsetCommitRequest) -> Result<(), ErrorCode> {
         self.send_through(producer_id, offsets, self.append()).await
     }
@@ -67,6 +68,7 @@ impl Fixture {
         errors[0].1[0].1.map_or(Ok(()), |error| Err(error.into()))
     }
 
+    /// Writes the producer's commit or abort marker.
     async fn end(&self, producer_id: i64, commit: bool) {
         let write = marker_write(move || TransactionMarker::new(producer_id, 0, 0, commit), self.append());
         self.groups.runtime.write_directly(0, write).await.unwrap();

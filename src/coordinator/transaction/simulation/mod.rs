@@ -17,6 +17,10 @@
 //! | `stuck_transaction` | every record gets a marker, and every id expires in the end |
 //! | `durable_membership` | a verified partition is in a committed record of that producer |
 //! | `durable_producer` | a producer receives only a usable epoch, from a committed record |
+//!
+//! A *hole* is where the log has lost committed records. The *marker fence* makes a partition
+//! ignore markers from a call that the coordinator has abandoned; a *generation* orders those
+//! calls. `V1` and `V2` are the transaction protocols before and after KIP-890.
 
 mod client;
 mod partition;
@@ -101,7 +105,7 @@ impl Network {
     fn send(&mut self, message: Message) {
         let longest = match self.rng.random_range(0..100) {
             _ if self.now >= RUN_MS => 0,
-            0 => return,
+            0 => return, // The message is lost.
             1..10 => 5 * RETRY_MS,
             // A new coordinator has no connections yet.
             _ if self.now < self.elected_at + 3 && matches!(message, Message::Marker { .. }) => 20 * RETRY_MS,
@@ -216,7 +220,8 @@ impl World {
         self.elect(self.nodes[0].epoch + 1, tail);
     }
 
-    /// As before a salvage, all coordinators have stopped, and their messages are gone.
+    /// Elects a log that lacks its last records. All coordinators have stopped, and their messages
+    /// are gone.
     fn elect_uncleanly(&mut self) {
         self.log.truncate(self.log.len().saturating_sub(self.net.rng.random_range(1..20)));
         self.committed = self.log.iter().map(|record| (record.key.clone(), record.clone())).collect();

@@ -36,6 +36,7 @@ impl Partition {
     /// Appends a verified write, unless it is a duplicate. Returns whether the log holds it.
     pub fn append(&mut self, write: &Write, guard: u32, coordinator_epoch: i32) -> bool {
         let state = self.producers.entry(write.producer.id).or_default();
+        // In version 1, a marker since the verification means that the transaction has ended.
         let is_void = write.version == TransactionVersion::V1 && guard != state.markers;
         if is_void || write.producer.epoch < state.epoch || coordinator_epoch < state.coordinator_epoch {
             return false;
@@ -54,6 +55,7 @@ impl Partition {
         if marker.coordinator_epoch < state.coordinator_epoch {
             return false;
         }
+        // In version 2, a marker that ends a transaction must raise the producer epoch.
         let needs_bump = marker.version == TransactionVersion::V2 && !state.open.is_empty();
         if marker.producer.epoch >= state.epoch.saturating_add(needs_bump.into()) {
             state.epoch = marker.producer.epoch;

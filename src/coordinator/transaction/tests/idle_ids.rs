@@ -1,4 +1,6 @@
 //! Many idle transactional ids: their memory, their expiry and the cost of requests.
+//!
+//! A *holder* is the application to which an id's memory is attributed.
 
 use super::*;
 use crate::packed_map::ENTRIES_READ;
@@ -7,6 +9,7 @@ use crate::transaction::testing::TIMEOUT_MAX_MS;
 
 const TIMEOUT: u64 = TIMEOUT_MAX_MS as u64;
 
+/// The `n`th transactional id of a Flink sink with ten tasks.
 fn sink(n: usize) -> String {
     format!("payments-enrichment-kafka-sink-prod-{}-{}", n % 10, n / 10)
 }
@@ -71,6 +74,7 @@ fn two_brokers_hold_a_week_of_a_flink_sink_at_the_default_limit() {
     f.now = 1_900_000_000_000;
     f.reload();
     let usage = f.budget.usage();
+    // 100 tasks create 6,048,000 ids in a week, and each broker holds half of them.
     assert!(usage.bytes * 3_024_000 / usage.entries < 152 << 20, "{usage:?}");
     assert!(f.shard.events.live_keys().memory_bytes() < usage.bytes / 2);
     for (id, metadata) in ids {

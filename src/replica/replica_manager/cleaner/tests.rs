@@ -1,4 +1,7 @@
 //! The log cleaner's scheduling and limits, and its interaction with replication and repair.
+//!
+//! The *head* is the newest part of a log, which is not cleaned, like Kafka's active segment. A
+//! *pass* cleans one log, in *steps*. Tombstones and markers below the *horizon* may be removed.
 
 use super::*;
 use crate::ReplicaManager;
@@ -264,7 +267,7 @@ async fn more_threads_do_not_make_the_steps_smaller() {
 
 #[tokio::test(start_paused = true)]
 async fn a_running_pass_stops_if_the_cleaner_is_paused_or_records_must_stay_longer() {
-    for (name, value, left) in [
+    for (name, value, remaining_records) in [
         ("log.cleaner.threads", "2", 2),
         ("log.cleaner.threads", "0", 4),
         ("log.cleaner.min.compaction.lag.ms", "999999999", 4),
@@ -281,7 +284,7 @@ async fn a_running_pass_stops_if_the_cleaner_is_paused_or_records_must_stay_long
             broker.store.commit();
             sleep(Duration::from_millis(10)).await;
         }
-        assert_eq!(broker.offsets().len(), left, "{name}={value}");
+        assert_eq!(broker.offsets().len(), remaining_records, "{name}={value}");
     }
 }
 
@@ -290,6 +293,7 @@ async fn a_pass_keeps_to_the_io_limit() {
     let mut broker = Broker::new(&alone("t", TOPIC));
     broker.set("log.cleaner.io.max.bytes.per.second", "1000");
     broker.produce(P, "abab");
+    // At 1,000 bytes per second a byte takes a millisecond, and a pass reads the log twice.
     let read_twice = Duration::from_millis(2 * broker.partition().log().size_bytes());
     let started = Instant::now();
     broker.clean().await;

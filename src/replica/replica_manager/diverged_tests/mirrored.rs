@@ -1,4 +1,7 @@
 //! Tests diverged replicas of a topic that a mirror has adopted.
+//!
+//! The mirror copies the topic from a source cluster until the *switch*, which makes it writable.
+//! The parent module describes the fixture and its notation.
 
 use super::*;
 use rookery_protocol::batch::TransactionMarker;

@@ -1,4 +1,8 @@
 //! Tests when a broker keeps, saves or deletes a removed replica or a failed log.
+//!
+//! A broker *holds* a log whose committed records the leader lacks: it keeps the log and reports a
+//! stall. It *saves* records to a file before it discards them. `Recovered` stands for a clean
+//! election, and `Recovering` for an unclean one.
 
 use super::*;
 use crate::Role;

@@ -1,4 +1,8 @@
 //! Tests diverged replicas of a tiered topic. The tests do the leader's uploads themselves.
+//!
+//! The *remote end* is the offset at which the uploaded records end. A *backfill* downloads
+//! uploaded records into the local log again. The parent module describes the fixture and its
+//! notation.
 
 use super::*;
 use crate::partition::Role;

@@ -1,10 +1,15 @@
-//! The world with a compacted partition: values, tombstones and transactions over a few keys.
+//! The replication simulation (`World`) with a compacted partition: values, tombstones and
+//! transactions over a few keys.
 //!
 //! Each replica cleans in small steps between the world's other events and faults. In addition, a
 //! replica stays away for longer than `delete.retention.ms`, is unassigned and assigned again with
 //! its old log, is elected cleanly or uncleanly, and repairs batches from its peers. Every replica
 //! is checked as if it were the leader, against the uncompacted history of its last leader epoch.
 //! Consumers move between the in-sync replicas, and must miss no tombstone.
+//!
+//! A log's *horizon* is the offset below which tombstones and markers may be removed. Its *basis*
+//! is the records on which its compaction has relied, which an incomplete copy lacks. The *table*
+//! is the last committed value of each key.
 
 use super::{PARTITION, World, by_client};
 use crate::partition::Role;
@@ -79,25 +84,25 @@ pub(crate) fn run(seed: u64) -> Result<BTreeSet<&'static str>, Violation> {
 
 impl Compacted {
     fn step(&mut self) -> Result<(), Violation> {
-        let at = self.rng.random_range(0..3);
+        let index = self.rng.random_range(0..3);
         match self.rng.random_range(0..1000) {
             0..300 => self.world.step(),
-            300..520 => self.exchange(at)?,
+            300..520 => self.exchange(index)?,
             520..580 => {
                 let batch = keyed::random_batch(&mut self.rng);
                 self.append(&batch);
             }
-            580..860 => self.clean(at),
+            580..860 => self.clean(index),
             860..920 => {
-                self.advance_horizon(at)?;
+                self.advance_horizon(index)?;
                 self.check_consumers()?;
             }
-            920..965 => self.damage_and_repair(at)?,
-            965..980 => self.check_table(at)?,
+            920..965 => self.damage_and_repair(index)?,
+            965..980 => self.check_table(index)?,
             980..989 => self.elect_during_copy(),
-            989..992 => self.replace_disk(at),
-            992..998 => self.leave_or_return(at),
-            _ => self.elect(at),
+            989..992 => self.replace_disk(index),
+            992..998 => self.leave_or_return(index),
+            _ => self.elect(index),
         }
         if let Some(away) = self.away {
             self.world.time_out_fetch(away);
@@ -106,20 +111,20 @@ impl Compacted {
         Ok(())
     }
 
-    fn is_online(&self, at: usize) -> bool {
-        self.world.nodes[at].up && !self.world.nodes[at].failed
+    fn is_online(&self, index: usize) -> bool {
+        self.world.nodes[index].up && !self.world.nodes[index].failed
     }
 
     /// One broker does all its work without faults, so that the log makes progress.
-    fn exchange(&mut self, at: usize) -> Result<(), Violation> {
-        if self.away == Some(at) {
+    fn exchange(&mut self, index: usize) -> Result<(), Violation> {
+        if self.away == Some(index) {
             return Ok(());
         }
         self.world.clock.0.fetch_add(5, Ordering::Relaxed);
-        self.world.restart(at);
-        self.world.apply_some(at);
+        self.world.restart(index);
+        self.world.apply_some(index);
         self.observe()?;
-        self.world.exchange(at);
+        self.world.exchange(index);
         Ok(())
     }
 
@@ -136,31 +141,31 @@ impl Compacted {
         }
     }
 
-    fn clean(&mut self, at: usize) {
-        if !self.is_online(at) || self.away == Some(at) {
+    fn clean(&mut self, index: usize) {
+        if !self.is_online(index) || self.away == Some(index) {
             return;
         }
-        let node = &mut self.world.nodes[at];
+        let node = &mut self.world.nodes[index];
         node.partition.start_delete_retention(&self.policy).expect("the store is online");
-        let Some(pass) = &mut self.passes[at] else {
+        let Some(pass) = &mut self.passes[index] else {
             if self.rng.random_bool(0.2) {
                 node.partition.log().checkpoint(node.partition.high_watermark()).expect("the store is online");
-                self.passes[at] = node.partition.begin_cleaning(&self.policy, 4096).expect("the log is intact");
+                self.passes[index] = node.partition.begin_cleaning(&self.policy, 4096).expect("the log is intact");
             }
             return;
         };
         let max_bytes = self.rng.random_range(1..3000);
         let step = pass.step(max_bytes, DecompressionLimits::of(1 << 20), node.context.clock.wall_ms());
         if step.map_or(true, |step| step.is_done) {
-            self.passes[at] = None;
+            self.passes[index] = None;
             node.fetchers.values_mut().for_each(|fetcher| fetcher.mention(PARTITION));
         } else if self.rng.random() {
             node.store.commit();
         }
     }
 
-    fn advance_horizon(&mut self, at: usize) -> Result<(), Violation> {
-        let partition = &self.world.nodes[at].partition;
+    fn advance_horizon(&mut self, index: usize) -> Result<(), Violation> {
+        let partition = &self.world.nodes[index].partition;
         let before = partition.compaction_state().horizon;
         let _unless_following = partition.advance_horizon();
         let horizon = partition.compaction_state().horizon;
@@ -175,12 +180,12 @@ impl Compacted {
     }
 
     /// Damages a batch and repairs it from a peer. If that peer cannot help, undoes the damage.
-    fn damage_and_repair(&mut self, at: usize) -> Result<(), Violation> {
-        let source = (at + self.rng.random_range(1..3)) % 3;
-        if !self.is_online(at) || !self.is_online(source) {
+    fn damage_and_repair(&mut self, index: usize) -> Result<(), Violation> {
+        let source = (index + self.rng.random_range(1..3)) % 3;
+        if !self.is_online(index) || !self.is_online(source) {
             return Ok(());
         }
-        let node = &self.world.nodes[at];
+        let node = &self.world.nodes[index];
         node.store.commit();
         let log = node.partition.log();
         let epoch = node.partition.role().1;
@@ -210,28 +215,28 @@ impl Compacted {
             Some(_) => self.reached.insert("repair with other records"),
             None => self.reached.insert("repair of a removed batch"),
         };
-        self.check_table(at)
+        self.check_table(index)
     }
 
-    fn leave_or_return(&mut self, at: usize) {
+    fn leave_or_return(&mut self, index: usize) {
         if self.away.take().is_some() {
             return self.world.controller.reassign(&NODES);
         }
-        self.away = Some(at);
-        self.world.fence(at);
+        self.away = Some(index);
+        self.world.fence(index);
         if self.rng.random() {
-            self.world.controller.reassign(&[NODES[(at + 1) % 3], NODES[(at + 2) % 3]]);
+            self.world.controller.reassign(&[NODES[(index + 1) % 3], NODES[(index + 2) % 3]]);
         }
     }
 
     /// Makes a follower copy the whole log.
-    fn replace_disk(&mut self, at: usize) {
-        if self.is_online(at) && self.world.controller.can_spare(NODES[at]) {
-            self.world.crash(at);
-            self.passes[at] = None;
-            self.world.nodes[at].store = self.world.empty_store();
-            self.world.nodes[at].disk_number += 1;
-            self.world.restart(at);
+    fn replace_disk(&mut self, index: usize) {
+        if self.is_online(index) && self.world.controller.can_spare(NODES[index]) {
+            self.world.crash(index);
+            self.passes[index] = None;
+            self.world.nodes[index].store = self.world.empty_store();
+            self.world.nodes[index].disk_number += 1;
+            self.world.restart(index);
         }
     }
 
@@ -245,20 +250,20 @@ impl Compacted {
     }
 
     /// Fences the other brokers and elects this one, uncleanly if need be.
-    fn elect(&mut self, at: usize) {
-        self.world.heartbeat(at);
-        self.world.fence((at + 1) % 3);
-        self.world.fence((at + 2) % 3);
-        if self.world.nodes[at].up && self.world.controller.now().state.leader == NodeId::NONE {
-            self.world.apply(at, self.world.controller.log.len());
-            self.world.report_log(at);
+    fn elect(&mut self, index: usize) {
+        self.world.heartbeat(index);
+        self.world.fence((index + 1) % 3);
+        self.world.fence((index + 2) % 3);
+        if self.world.nodes[index].up && self.world.controller.now().state.leader == NodeId::NONE {
+            self.world.apply(index, self.world.controller.log.len());
+            self.world.report_log(index);
         }
         self.world.controller.elect_uncleanly();
     }
 
     /// The uncompacted log that a replica's log is a prefix of.
-    fn history(&self, at: usize) -> Option<&KeyedLog> {
-        let log = self.world.nodes[at].partition.log();
+    fn history(&self, index: usize) -> Option<&KeyedLog> {
+        let log = self.world.nodes[index].partition.log();
         self.histories.get(&log.end().epoch.0.max(log.compaction_state().lineage))
     }
 
@@ -271,14 +276,14 @@ impl Compacted {
             self.committed = 0;
             self.served.clear();
         }
-        for (at, node) in self.world.nodes.iter().enumerate() {
-            if !self.is_online(at) {
-                self.passes[at] = None;
+        for (index, node) in self.world.nodes.iter().enumerate() {
+            if !self.is_online(index) {
+                self.passes[index] = None;
                 continue;
             }
             let log = node.partition.log();
             let end = log.offsets().log_end;
-            self.cleaned[at] = self.cleaned[at].max(log.compaction_state().clean_offset);
+            self.cleaned[index] = self.cleaned[index].max(log.compaction_state().clean_offset);
             let is_candidate = current.state.isr.contains(&node.id) || current.elr.contains(&node.id);
             if is_candidate && end < self.committed {
                 let what = format!("{} ends at {end}, below the committed offset {}", node.id, self.committed);
@@ -296,8 +301,8 @@ impl Compacted {
             }
             // An incomplete copy that is elected uncleanly defines the partition's contents.
             let mut history = if log.holds_basis() {
-                self.check_table(at)?;
-                self.history(at).cloned().unwrap_or_default()
+                self.check_table(index)?;
+                self.history(index).cloned().unwrap_or_default()
             } else {
                 self.reached.insert("election of an incomplete copy");
                 keyed::entries(&log, 0)
@@ -308,9 +313,11 @@ impl Compacted {
         Ok(())
     }
 
-    fn check_table(&self, at: usize) -> Result<(), Violation> {
-        let log = self.world.nodes[at].partition.log();
-        let Some(history) = self.history(at).filter(|_| self.is_online(at) && log.holds_basis()) else { return Ok(()) };
+    fn check_table(&self, index: usize) -> Result<(), Violation> {
+        let log = self.world.nodes[index].partition.log();
+        let Some(history) = self.history(index).filter(|_| self.is_online(index) && log.holds_basis()) else {
+            return Ok(());
+        };
         // The table must not depend on tombstones that only wait for their expiry.
         let state = log.compaction_state();
         let mut consumed = keyed::consume(&log);
@@ -318,17 +325,17 @@ impl Compacted {
             *offset >= state.clean_offset.max(state.horizon)
                 || !matches!(entry, KeyedEntry::Record { is_tombstone: true, .. })
         });
-        same_table(NODES[at], &consumed, history, log.offsets().log_end)
+        same_table(NODES[index], &consumed, history, log.offsets().log_end)
     }
 
     /// For `delete.retention.ms` after any replica has served a value, every replica that serves
     /// consumers has that value or a later record of its key.
     fn check_consumers(&mut self) -> Result<(), Violation> {
         let current = self.world.controller.now();
-        for (at, node) in self.world.nodes.iter().enumerate() {
+        for (index, node) in self.world.nodes.iter().enumerate() {
             let log = node.partition.log();
             let serves = current.state.isr.contains(&node.id) && node.partition.role().1 == current.state.leader_epoch;
-            if !self.is_online(at) || !serves || !log.holds_basis() {
+            if !self.is_online(index) || !serves || !log.holds_basis() {
                 continue;
             }
             let now_ms = node.context.clock.wall_ms();
@@ -359,17 +366,17 @@ impl Compacted {
         self.away = None;
         self.world.controller.reassign(&NODES);
         for round in 0..1000 {
-            for at in 0..3 {
-                self.exchange(at)?;
-                self.clean(at);
+            for index in 0..3 {
+                self.exchange(index)?;
+                self.clean(index);
                 self.observe()?;
-                self.advance_horizon(at)?;
+                self.advance_horizon(index)?;
             }
-            if round % 20 != 0 || !(0..3).all(|at| self.is_online(at)) || !self.world.is_whole() {
+            if round % 20 != 0 || !(0..3).all(|index| self.is_online(index)) || !self.world.is_whole() {
                 continue;
             }
-            (0..3).try_for_each(|at| self.check_table(at))?;
-            if (0..3).all(|at| self.is_fully_compacted(at)) {
+            (0..3).try_for_each(|index| self.check_table(index))?;
+            if (0..3).all(|index| self.is_fully_compacted(index)) {
                 return Ok(());
             }
             for producer_id in [1, 2] {
@@ -381,8 +388,8 @@ impl Compacted {
         Err(stuck(format!("after healing: {:?} {logs:?}", self.world.controller.now())))
     }
 
-    fn is_fully_compacted(&self, at: usize) -> bool {
-        let log = self.world.nodes[at].partition.log();
+    fn is_fully_compacted(&self, index: usize) -> bool {
+        let log = self.world.nodes[index].partition.log();
         let mut keys = BTreeSet::new();
         let is_needed = |entry: &KeyedEntry| match *entry {
             KeyedEntry::Record { key, is_tombstone, transaction } => {

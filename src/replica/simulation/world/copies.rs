@@ -1,4 +1,5 @@
-//! The copy streams. Any other event can come between a request, its read and its response.
+//! The simulation's *copy streams*, on which followers that catch up read from the leader's disk.
+//! Any other event can come between a request, its read and its response.
 
 use super::{PARTITION, World};
 use crate::message::{CompactionStates, ReplicaFetchRequest, ReplicaFetchResponse};
@@ -10,21 +11,21 @@ pub(super) enum CopyInFlight {
 }
 
 impl World {
-    pub(super) fn advance_copies(&mut self, at: usize) {
-        let node = &self.nodes[at];
+    pub(super) fn advance_copies(&mut self, index: usize) {
+        let node = &self.nodes[index];
         let sources: Vec<_> =
             node.fetchers.keys().copied().filter(|source| !node.received.contains_key(source)).collect();
         for source in sources {
             while self.chance(70) {
-                self.advance_copy(at, source);
+                self.advance_copy(index, source);
             }
         }
     }
 
-    fn advance_copy(&mut self, at: usize, source: NodeId) {
-        let now = self.nodes[at].context.clock.now();
+    fn advance_copy(&mut self, index: usize, source: NodeId) {
+        let now = self.nodes[index].context.clock.now();
         let is_lost = !self.healing && self.chance(15);
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         let fetcher = node.fetchers.get_mut(&source).expect("it follows this source");
         let next = match node.copies.remove(&source) {
             None => {
@@ -43,9 +44,9 @@ impl World {
                 let events = fetcher.on_copy(response, now);
                 self.seen.copies += events.len() as u64;
                 node.received.insert(source, events.into_iter().map(|event| (event, state)).collect());
-                return self.apply_received(at);
+                return self.apply_received(index);
             }
         };
-        self.nodes[at].copies.insert(source, next);
+        self.nodes[index].copies.insert(source, next);
     }
 }

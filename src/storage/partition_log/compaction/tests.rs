@@ -1,4 +1,9 @@
-//! The policy, and the failures that `storage::compaction_model` does not inject.
+//! Tests when the log cleaner runs and what it spares, and the failures that
+//! `storage::compaction_model` does not inject.
+//!
+//! The *head* is the newest records, which are not cleaned, like Kafka's active segment. Tombstones
+//! and markers may be removed only below the *horizon*. The *basis* is the offset below which
+//! records may have caused the removal of others. A *pass* cleans one log, in *steps*.
 
 use super::*;
 use crate::compaction_model::{EAGER, LIMITS, PARTITION, as_leader, memory_store, open_log, read_all, records_of};

@@ -1,4 +1,7 @@
-//! Backups of an open store. The progress callback decides what happens in the middle of one.
+//! Tests backups of an open store. The progress callback decides what happens in the middle of one.
+//!
+//! The *journal* is the files that batches are written to, and the *index* is RocksDB. *Reclaim* is
+//! the garbage collector, which *relocates* live batches out of files that also hold deleted ones.
 
 use super::super::tests::{EVERYTHING, append, copy, files_ending, logs, new_partition, newest_journal, open};
 use super::files::{files_below, names_in};

@@ -1,4 +1,7 @@
 //! Log compaction on a real disk: where the surviving batches are stored, and that space is freed.
+//!
+//! The cleaner *stages* surviving batches: it writes them to `*.moved` files instead of the
+//! journal. `reclaim` runs a pass of the garbage collector. A *shortage* is a lack of disk space.
 
 use super::super::RocksDbStore;
 use super::super::tests::{EVERYTHING, RealDisk, copy, files_ending, open, stored, synced};
@@ -13,7 +16,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// A store that stages batches, as it does after its first reclaim pass.
-fn walked(path: &Path) -> Arc<RocksDbStore> {
+fn open_for_staging(path: &Path) -> Arc<RocksDbStore> {
     let store = open(path);
     store.reclaim().unwrap();
     store
@@ -45,7 +48,7 @@ fn bytes_of(directory: &Path, ending: &str) -> u64 {
 fn the_disk_holds_little_more_than_the_live_records_after_each_round_of_updates() {
     const LIVE: u64 = 100 * 10_000;
     let temp = tempfile::tempdir().unwrap();
-    let disk = RealDisk(walked(temp.path()));
+    let disk = RealDisk(open_for_staging(temp.path()));
     let log = open_log(disk.0.clone(), 0);
     for _ in 0..3 {
         (0..200).for_each(|key| put(&log, &[key % 100; 3], 10_000));
@@ -93,14 +96,14 @@ fn a_damaged_index_block_of_a_cleaned_range_is_never_read_unchecked() {
 #[test]
 fn small_staged_survivors_are_recovered_after_a_kill() {
     let temp = tempfile::tempdir().unwrap();
-    let disk = RealDisk(walked(temp.path()));
+    let disk = RealDisk(open_for_staging(temp.path()));
     let log = open_log(disk.0.clone(), 0);
     (0..400).for_each(|key| put(&log, &[key % 200; 2], 100));
     clean(&log);
     assert!(bytes_of(temp.path(), "moved") > 200 * 100);
     let image = tempfile::tempdir().unwrap();
     copy(temp.path(), image.path());
-    let killed = RealDisk(walked(image.path()));
+    let killed = RealDisk(open_for_staging(image.path()));
     let recovered = open_log(killed.0.clone(), 0);
     assert!(!killed.0.log_lost() && read_all(&recovered) == read_all(&log));
     assert_eq!((recovered.compaction_state().clean_offset, recovered.size_bytes()), (800, log.size_bytes()));
@@ -109,7 +112,7 @@ fn small_staged_survivors_are_recovered_after_a_kill() {
 #[test]
 fn staged_batches_keep_their_segment_until_they_are_abandoned() {
     let temp = tempfile::tempdir().unwrap();
-    let store = walked(temp.path());
+    let store = open_for_staging(temp.path());
     let staged = store.stage_batches(store.generation(), &[vec![1; 20_000].into()]).unwrap();
     store.reclaim().unwrap();
     assert_eq!(files_ending(temp.path(), "moved").len(), 1);
@@ -121,7 +124,7 @@ fn staged_batches_keep_their_segment_until_they_are_abandoned() {
 #[test]
 fn staging_leaves_the_last_free_space_and_the_store_stays_online() {
     let temp = tempfile::tempdir().unwrap();
-    let store = walked(temp.path());
+    let store = open_for_staging(temp.path());
     store.set_space_pressure(SpacePressure { is_short: true, refused_below: u64::MAX });
     let staged = store.stage_batches(store.generation(), &[vec![1; 20_000].into()]);
     assert!(matches!(staged, Err(StorageError::DiskFull(_))));
@@ -132,7 +135,7 @@ fn staging_leaves_the_last_free_space_and_the_store_stays_online() {
 fn a_compacted_log_agrees_with_its_history_while_space_is_reclaimed() {
     for seed in 0..2 {
         let temp = tempfile::tempdir().unwrap();
-        let store = walked(temp.path());
+        let store = open_for_staging(temp.path());
         // A shortage relocates batches whatever their age.
         store.set_space_pressure(super::tests::SHORT);
         std::thread::scope(|scope| {
@@ -151,7 +154,7 @@ fn a_compacted_log_agrees_with_its_history_while_space_is_reclaimed() {
 fn unchanged_batches_are_moved_only_if_many_around_them_change() {
     for (updates, moved_batches) in [(2, 0), (20, 60)] {
         let temp = tempfile::tempdir().unwrap();
-        let disk = RealDisk(walked(temp.path()));
+        let disk = RealDisk(open_for_staging(temp.path()));
         let log = open_log(disk.0.clone(), 0);
         (0..60).chain(0..updates).for_each(|key| put(&log, &[key], 10_000));
         clean(&log);
@@ -165,7 +168,7 @@ fn unchanged_batches_are_moved_only_if_many_around_them_change() {
 #[test]
 fn a_busy_cleaner_fills_whole_segments_and_a_shortage_seals_them_at_once() {
     let temp = tempfile::tempdir().unwrap();
-    let store = walked(temp.path());
+    let store = open_for_staging(temp.path());
     let mebibyte = Bytes::from(vec![1; MIB as usize]);
     let stage = |count| store.stage_batches(store.generation(), &vec![mebibyte.clone(); count]).unwrap();
     let full = (SEGMENT_BYTES / MIB) as usize;
@@ -188,7 +191,7 @@ fn a_busy_cleaner_fills_whole_segments_and_a_shortage_seals_them_at_once() {
 #[test]
 fn an_append_commits_wherever_background_work_yields() {
     let temp = tempfile::tempdir().unwrap();
-    let store = walked(temp.path());
+    let store = open_for_staging(temp.path());
     let log = open_log(store.clone(), 0);
     (0..40).for_each(|key| put(&log, &[key % 20], 10_000));
     synced(&log);

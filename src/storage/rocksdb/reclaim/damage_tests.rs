@@ -1,4 +1,8 @@
-//! Reclaiming disk space while a RocksDB table is damaged.
+//! Tests the reclaiming of disk space while a RocksDB table is damaged.
+//!
+//! The table maps each batch's key to its *location* in a segment file. A segment that a damaged
+//! block may point into is *pinned*: it is not removed or relocated. Each retention *class* has its
+//! own column family.
 
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{LogDirectory, LogStore, StoreHealth};

@@ -1,5 +1,9 @@
 //! Compares a real store with a map, while passes convert, sort, merge and relocate it. Logs are
 //! edited, and crash images are checked, in the middle of those passes.
+//!
+//! A *pass* is one run of the garbage collector. It *sorts* small batches into *extents*, each of
+//! which has one index entry, once `stamp` has enabled them. A column family with a damaged table
+//! is *marked* until it is rebuilt.
 
 use super::super::RocksDbStore;
 use super::super::tests::{copy, files_ending, open};
@@ -32,6 +36,7 @@ thread_local! {
     static HOOK: RefCell<Option<Hook>> = const { RefCell::new(None) };
 }
 
+/// Called by a pass at each of its steps, to run this thread's hook.
 pub(super) fn reach(step: Step) {
     // The hook may run passes of another store.
     if let Some(mut hook) = HOOK.take() {
@@ -109,15 +114,18 @@ impl Model {
         let mut stages = false;
         let mut has_meta = true;
         match random.random_range(0..40) {
+            // A restart of the log at another offset.
             0 => {
                 deleted.push(0..i64::MAX);
                 log.end = random.random_range(0..=at);
                 log.meta.local_start = log.end;
             }
+            // A truncation.
             1..5 => {
                 log.end = at.midpoint(log.end);
                 deleted.push(log.end..i64::MAX);
             }
+            // Retention.
             5..9 => {
                 let start = at.midpoint(log.meta.local_start);
                 deleted.push(std::mem::replace(&mut log.meta.local_start, start)..start);
@@ -148,6 +156,7 @@ impl Model {
                 put.extend(span.clone().filter(|_| random.random_ratio(4, 5)));
                 deleted.push(span);
             }
+            // Appends.
             _ => {
                 for _ in 0..random.random_range(1..50) {
                     log.end += random.random_range(1..3);

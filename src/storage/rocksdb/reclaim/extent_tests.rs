@@ -1,4 +1,8 @@
-//! What the sorter achieves, and how extents behave under damage, backups and a full disk.
+//! Tests what the sorter achieves, and how extents behave under damage, backups and a full disk.
+//!
+//! The *sorter* copies a log's small batches together into an *extent*, which has one index entry.
+//! A *cut* deletes or replaces a part of an extent. A *run* is a stored summary of the range that
+//! one log has in one segment.
 
 use super::super::RocksDbStore;
 use super::super::tests::{EVERYTHING, RealDisk, files_ending, leader, logs, new_partition, open, stored, synced};

@@ -1,4 +1,9 @@
-//! How a store with a damaged table or damaged lists returns to normal.
+//! Tests how a store with a damaged RocksDB table or damaged *lists* (the stored summaries of what
+//! each segment holds) returns to normal.
+//!
+//! A column family with a damaged table is *marked*: it is not compacted, and its small batches are
+//! not *sorted* into *extents*, which have one index entry for many batches. `sweep` runs the
+//! garbage collector until it has nothing left to do.
 
 use super::super::RocksDbStore;
 use super::super::tests::{EVERYTHING, files_ending, leader, logs, new_partition, open, synced};

@@ -1,4 +1,8 @@
 //! Tests how reclaim passes free the disk space of deleted records.
+//!
+//! A pass *relocates* live batches out of segments that also hold garbage, one *portion* of
+//! segments at a time. A *walk* scans the whole RocksDB index. A *purge* rewrites a table without
+//! its deleted keys. A *shortage* is a lack of disk space (`SHORT`).
 
 use super::super::super::partition_log::PartitionLog;
 use super::super::super::{Durability, LogStore, StoreHealth};
@@ -38,14 +42,14 @@ pub(super) fn tables(store: &RocksDbStore, class: LogClass) -> Vec<LiveFile> {
 }
 
 /// Two logs in one segment, of which the larger was deleted.
-struct Shared {
+struct SharedSegment {
     store: Arc<RocksDbStore>,
     kept: Arc<PartitionLog>,
     written: Vec<Bytes>,
     temp: tempfile::TempDir,
 }
 
-impl Shared {
+impl SharedSegment {
     fn new() -> Self {
         let temp = tempfile::tempdir().unwrap();
         let store = open(temp.path());
@@ -83,7 +87,7 @@ impl Shared {
 
 #[test]
 fn a_deleted_log_frees_its_space_beside_a_live_one() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     shared.relocate();
     shared.assert_all_is_kept();
     let image = tempfile::tempdir().unwrap();
@@ -98,7 +102,7 @@ fn a_deleted_log_frees_its_space_beside_a_live_one() {
 
 #[test]
 fn a_failed_pass_names_its_cause_until_one_succeeds() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let segment = files_ending(shared.temp.path(), "journal").pop_first().unwrap();
     let (directory, hidden) = (segment.parent().unwrap(), shared.temp.path().join("hidden"));
     fs::rename(directory, &hidden).unwrap();
@@ -111,7 +115,7 @@ fn a_failed_pass_names_its_cause_until_one_succeeds() {
 
 #[test]
 fn relocation_and_staging_use_only_what_a_quota_leaves() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let store = &shared.store;
     let _quota = DiskQuota::leaving(shared.temp.path(), 16 * MIB);
     // Background work may still delete a few small files.
@@ -125,7 +129,7 @@ fn relocation_and_staging_use_only_what_a_quota_leaves() {
 
 #[test]
 fn relocation_uses_the_quota_that_was_freed_since_the_last_scan() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let removed = shared.temp.path().join("removed");
     fs::write(&removed, vec![1; 32 * MIB as usize]).unwrap();
     let quota = DiskQuota::leaving(shared.temp.path(), 0);
@@ -141,7 +145,7 @@ fn relocation_uses_the_quota_that_was_freed_since_the_last_scan() {
 #[test]
 fn expected_deletions_postpone_relocation_for_one_pass_unless_space_is_short() {
     for (pressure, is_postponed) in [(AMPLE, true), (SHORT, false)] {
-        let shared = Shared::new();
+        let shared = SharedSegment::new();
         shared.file().set_modified(clock::now() - AGE_MIN).unwrap();
         shared.store.set_space_pressure(pressure);
         shared.store.expect_deletions();
@@ -155,7 +159,7 @@ fn expected_deletions_postpone_relocation_for_one_pass_unless_space_is_short() {
 
 #[test]
 fn a_relocated_segment_stays_until_earlier_readers_finish() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let is_removed = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let read = shared.store.with_engine(|engine| {
@@ -190,7 +194,7 @@ fn key(offset: i64) -> [u8; 12] {
 
 #[test]
 fn a_relocation_restores_no_batch_that_was_deleted_or_replaced_meanwhile() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let kept = shared.kept.clone();
     let mut edit = Some(move || {
         kept.truncate_to(18, kept.end(), 0).unwrap();
@@ -206,7 +210,7 @@ fn a_relocation_restores_no_batch_that_was_deleted_or_replaced_meanwhile() {
 
 #[test]
 fn a_damaged_batch_is_relocated_as_it_is_and_repaired_afterwards() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     // Within the first batch of the first log.
     shared.file().write_all_at(b"rot", 50_000).unwrap();
     shared.relocate();
@@ -219,7 +223,7 @@ fn a_damaged_batch_is_relocated_as_it_is_and_repaired_afterwards() {
 
 #[test]
 fn a_misread_batch_does_not_replace_its_source() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let intact = fs::read(files_ending(shared.temp.path(), "journal").first().unwrap()).unwrap()[50_000];
     let file = shared.file();
     file.write_all_at(&[!intact], 50_000).unwrap();
@@ -362,7 +366,7 @@ fn a_shortage_frees_little_and_young_garbage_but_copies_no_hard_linked_segment()
 
 #[test]
 fn a_segment_larger_than_the_budget_is_relocated_in_parts_that_each_free_what_they_take() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let segment = files_ending(shared.temp.path(), "journal").pop_first().unwrap();
     let relocate = |budget| {
         let portion = Portion { segments: [SegmentId::FIRST_JOURNAL].into(), budget, is_urgent: false };
@@ -427,7 +431,7 @@ fn a_purge_frees_what_was_deleted_after_the_checkpoint_of_its_pass() {
 
 #[test]
 fn a_relocation_does_not_reuse_the_name_of_a_missing_segment() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     shared.relocate();
     let missing = files_ending(shared.temp.path(), "moved").pop_first().unwrap();
     let backup = shared.temp.path().join("backup");
@@ -656,7 +660,7 @@ fn less_garbage_is_tolerated_as_free_space_falls() {
 
 #[test]
 fn falling_free_space_frees_garbage_before_a_shortage() {
-    let shared = Shared::new();
+    let shared = SharedSegment::new();
     let _quota = DiskQuota::leaving(shared.temp.path(), 120 * MIB);
     shared.store.set_space_pressure(SpacePressure { refused_below: 100 * MIB, ..AMPLE });
     shared.store.set_available_bytes(120 * MIB);

@@ -1,4 +1,8 @@
 //! Salvage after specific kinds of damage. `campaign` tries random damage.
+//!
+//! A *salvage* builds a new RocksDB index from what is readable of a damaged one, and keeps the
+//! *old store*. The *catalog* is a second copy of the logs' metadata. `run_command` does what
+//! `rookery salvage` does, which accepts any loss.
 
 use super::history::{
     Ending, RELEASES, assert_as_reported, assert_has_all_logs, content, extracted, fixture, open_like_a_node, released,

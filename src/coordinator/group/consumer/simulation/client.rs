@@ -34,6 +34,7 @@ pub(super) enum Protocol {
 
 #[derive(Debug)]
 enum InFlight {
+    /// `is_full`: the heartbeat has all fields. `reports`: it lists the owned partitions.
     Consumer { reply: oneshot::Receiver<Result<HeartbeatResult, CoordinatorError>>, is_full: bool, reports: bool },
     Classic(RequestId),
 }
@@ -60,6 +61,7 @@ pub(super) struct Client {
     must_resend: bool,
     /// It must report what it owns. For a classic member, this lasts until its SyncGroup succeeds.
     must_acknowledge: bool,
+    /// The JoinGroup response for which it has not sent SyncGroup yet.
     unsynced: Option<JoinGroupResponse>,
     is_leader: bool,
 }
@@ -106,7 +108,7 @@ impl Client {
         self.is_hung = self.protocol == Protocol::Consumer;
     }
 
-    /// Stands for a classic leader's watch over the topics.
+    /// Imitates a classic leader, which rejoins when the metadata of the topics changes.
     pub fn rejoin_if_leader(&mut self) {
         self.must_resend |= self.is_leader;
     }
@@ -149,6 +151,7 @@ impl Client {
                 self.must_resend |= self.protocol != Protocol::Consumer;
             }
             None if self.protocol == Protocol::Consumer => self.send_heartbeat(fixture),
+            // A classic member sends nothing until it has revoked the partitions that it lost.
             None if has_surplus => {}
             None => self.send_classic(fixture),
         }

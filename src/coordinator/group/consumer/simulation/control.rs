@@ -23,7 +23,8 @@ use rookery_testing::{every_seed, seeds};
 use std::collections::BTreeMap;
 
 const TOPIC: &str = "a";
-/// How many steps after a move a late commit may arrive; less than a guard waits for a fetch.
+/// How many steps after a move a late commit may arrive. For longer than that, the coordinator
+/// *guards* a moved offset against commits while it waits for a fetch.
 const LATE_STEPS: usize = 50;
 
 /// What a run exercised.

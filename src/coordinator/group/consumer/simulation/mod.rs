@@ -93,6 +93,7 @@ impl World {
         self.fixture.bench.event_loop.shard().modern(GROUP).ok()
     }
 
+    /// Injects this step's random faults and changes.
     fn disturb(&mut self) -> Result<(), Violation> {
         let Self { fixture, random, .. } = self;
         fixture.bench.held = random.random_bool(if fixture.bench.held { 0.75 } else { 0.1 });
@@ -122,7 +123,8 @@ impl World {
     fn reload_shuffled(&mut self) -> Result<(), Violation> {
         self.fixture.bench.release();
         let before = self.fixture.describe();
-        // A new coordinator repeats the hold of a pause or a move, in a new epoch.
+        // For a pause or an offset move, a new coordinator revokes the partitions again, in a new
+        // epoch.
         let is_controlled = self.fixture.bench.event_loop.shard().controls.contains(GROUP);
         if !self.fixture.bench.fail_over_shuffled(&mut self.random) {
             return Ok(());
@@ -163,6 +165,7 @@ impl World {
         self.clients.iter().flatten().filter(|client| !client.is_hung)
     }
 
+    /// The partitions that the running clients own.
     fn used(&self) -> Partitions {
         self.running().flat_map(|client| client.owned.keys().copied()).collect()
     }

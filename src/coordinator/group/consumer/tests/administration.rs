@@ -151,6 +151,7 @@ fn a_group_and_its_offsets_load_in_reversed_key_order() {
     let before = (f.describe(), f.bench.budget.usage());
     for direction in [1, -1] {
         let mut records = f.bench.records();
+        // The second byte of a key is its record type.
         records.sort_by_key(|record| direction * i32::from(record.key[1]));
         f.bench.log.clear();
         records.into_iter().for_each(|record| f.bench.append_foreign(record));
@@ -166,6 +167,8 @@ fn a_truncated_or_newer_record_stops_the_load() {
     Consumer::join(f, &join_by_pattern("x", "a")).beat(f);
     let records = f.bench.records();
     let types: std::collections::BTreeSet<_> = records.iter().map(|record| record.key[1]).collect();
+    // Kafka's record types: group metadata, member metadata, target assignment metadata, target
+    // assignment, current assignment and regular expression.
     assert_eq!(types, [3, 5, 6, 7, 8, 16].into());
     for CoordinatorRecord { key, value } in records {
         let load = |value| LoadedRecords::default().replay(&CoordinatorRecord { key: key.clone(), value: Some(value) });
@@ -183,7 +186,8 @@ fn a_pause_removes_no_member_before_it_was_asked_to_revoke() {
     let operation = Some(ControlOperation { id: 1, timeout_ms: 6000, action: ControlAction::Pause });
     let request = ControlRequest { group_id: "g".into(), operation, lists_topics: false };
     f.bench.call(|shard, now, out| shard.control(now, request, out)).unwrap();
-    // Like librdkafka after a failover, it does not report the partitions that it already has.
+    // Like librdkafka after a failover, the member does not report the partitions that it already
+    // has.
     let mut revokes = || {
         f.bench.pass(Duration::from_secs(5));
         let assignment = f.send(&heartbeat("m", epoch, None)).unwrap().assignment;

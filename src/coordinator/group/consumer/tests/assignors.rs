@@ -1,4 +1,5 @@
-//! The assignors, on random subscriptions and previous assignments.
+//! Tests the `uniform` and `range` assignors of consumer groups (KIP-848), on random subscriptions
+//! and previous assignments.
 
 use super::*;
 use crate::group::consumer::assignor::{Assignor, Subscriber};

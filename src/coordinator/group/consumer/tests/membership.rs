@@ -1,4 +1,8 @@
 //! Tests consumer group membership: reconciliation, timeouts, static members, patterns and pacing.
+//!
+//! `Consumer::beat` sends a heartbeat, and returns how many partitions the member then owns. Topic
+//! `a` has four. A heartbeat with epoch -1 leaves the group, and one with -2 is a static member's
+//! temporary leave.
 
 use super::*;
 use crate::effects::Effect;
@@ -115,10 +119,10 @@ fn the_session_timeout_follows_the_broker_then_the_group_within_bounds() {
         ("group.consumer.min.session.timeout.ms", "10000"),
         ("group.consumer.max.session.timeout.ms", "30000"),
     ];
-    for (own, seconds) in [(None, 20), (Some("25000"), 25), (Some("6000"), 10), (Some("90000"), 30)] {
+    for (group_value, seconds) in [(None, 20), (Some("25000"), 25), (Some("6000"), 10), (Some("90000"), 30)] {
         let f = &mut Fixture::new(&settings);
-        if let Some(own) = own {
-            f.configure("consumer.session.timeout.ms", own);
+        if let Some(group_value) = group_value {
+            f.configure("consumer.session.timeout.ms", group_value);
         }
         Consumer::join(f, &join("x", &["a"]));
         f.bench.pass((seconds - 1) * SECOND);

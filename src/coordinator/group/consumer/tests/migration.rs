@@ -23,6 +23,7 @@ fn classic_group(f: &mut Fixture, join: JoinGroupRequest, assignment: Bytes) -> 
     joined
 }
 
+/// A stable classic group whose only member owns all partitions of `a`.
 fn classic_owner_of_all(f: &mut Fixture) -> JoinGroupResponse {
     classic_group(f, first_join(f), f.classic_assignment(&f.partitions(&["a"]), None))
 }

@@ -1,4 +1,5 @@
-//! Heartbeats while the shard's partition is below min ISR.
+//! Tests consumer group heartbeats while the shard is *read-only*: its `__consumer_offsets`
+//! partition is below min ISR.
 
 use super::super::heartbeat::HeartbeatResult;
 use super::super::request::Heartbeat;

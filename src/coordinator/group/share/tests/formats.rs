@@ -7,6 +7,7 @@ use crate::{CoordinatorRecord, DecodeError};
 use bytes::Bytes;
 use proptest::prelude::*;
 
+/// The encoding of `ranges()`, in hexadecimal.
 const RANGES: &str = "05 0a 04  19 02 02 d00f  0a 04 04  0b 02 0a  31 02 01";
 
 fn ranges() -> Vec<StateRange> {

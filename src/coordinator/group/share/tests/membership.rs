@@ -14,6 +14,7 @@ fn a_join_returns_the_assignment_and_a_steady_heartbeat_writes_nothing() {
     let end = f.bench.log_end();
     let steady = f.share_heartbeat(&heartbeat("m", joined.member_epoch)).unwrap();
     assert_eq!((assigned(&steady), steady.heartbeat_interval_ms), (None, 5000));
+    // A heartbeat with all fields gets the assignment again.
     for full in [join("m"), subscribe("m", joined.member_epoch, &["a"])] {
         assert_eq!(assigned(&f.share_heartbeat(&full).unwrap()), assigned(&joined));
     }

@@ -52,6 +52,7 @@ impl Fixture {
         SharePartitionKey { group_id: GROUP.into(), partition: TopicIdPartition { topic_id, partition } }
     }
 
+    /// A leader's request for a share-partition's state. A new one starts at the offset `initial`.
     fn load_request(&self, partition: i32, initial: i64) -> LoadState {
         let initial = Some(end_at(initial));
         LoadState { key: self.state_key(partition), leader_epoch: LeaderEpoch(3), initial, create_group: true }

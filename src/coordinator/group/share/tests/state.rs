@@ -1,4 +1,7 @@
 //! The start, lifetime, limits and cost of share-partition state.
+//!
+//! A partition leader *loads* the state from the coordinator, and gets a token that fences earlier
+//! leaders. It then *writes* changes with rising sequence numbers. A *queue* is a share group.
 
 use super::*;
 use crate::Access;

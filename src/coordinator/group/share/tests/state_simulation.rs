@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 
 const STEPS: usize = 300;
 
+/// The leader that loaded the state last, and so may write.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Owner {
     /// The step of its load. Unlike the token, it is unique by construction.
@@ -164,6 +165,7 @@ impl World {
         )
     }
 
+    /// An operator deletes the group or its offsets, or resets the start offset.
     fn administer(&mut self) {
         let leader_epoch = self.model.take().map_or(0, |model| model.leader_epoch);
         let end = self.random.random_range(0..500);
@@ -214,5 +216,6 @@ impl World {
 #[test]
 fn the_state_is_the_result_of_the_owners_writes_across_failovers() {
     let live = every_seed(seeds(16, 4), simulate_state);
+    // Large states are stored as several records, called pages.
     assert!(live.iter().filter(|records| **records >= 6).count() >= live.len() / 2, "too few pages: {live:?}");
 }

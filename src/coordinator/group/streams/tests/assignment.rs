@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
+/// One member for each entry, which is the id of its process.
 fn members(processes: &[u8]) -> Vec<MemberSpec> {
     processes
         .iter()
@@ -39,9 +40,9 @@ fn check_guarantees(specs: &[SubtopologySpec], members: &[MemberSpec], standbys:
             assert_eq!(used.len(), 1 + standbys);
         }
     }
-    for all in [true, false] {
-        let counts = |id: &TaskId| all || specs[usize::from(id.subtopology)].is_stateful;
-        let loads = members.iter().map(|member| ids(member, Role::Active).into_iter().filter(counts).count());
+    for includes_stateless in [true, false] {
+        let is_counted = |id: &TaskId| includes_stateless || specs[usize::from(id.subtopology)].is_stateful;
+        let loads = members.iter().map(|member| ids(member, Role::Active).into_iter().filter(is_counted).count());
         assert!(loads.clone().max().unwrap() - loads.min().unwrap() <= 1);
     }
 }
@@ -121,6 +122,7 @@ fn standbys_are_spread_over_the_configured_client_tags() {
         f.converge(&mut clients);
         let copies =
             clients.iter().zip(zones).flat_map(|(client, zone)| client.owned.iter().map(move |t| (t.id, zone)));
+        // The 2 stateless tasks have one copy, and the 4 stateful ones have one in each zone.
         assert_eq!(copies.collect::<BTreeSet<_>>().len(), 2 + 2 * 4);
     }
 }

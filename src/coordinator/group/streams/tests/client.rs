@@ -30,6 +30,7 @@ impl Client {
         Self { instance: Some(instance.into()), ..self }
     }
 
+    /// A heartbeat without the optional fields. Epoch -1 leaves, and -2 is a static member's leave.
     pub fn bare_request(&self, member_epoch: i32) -> Request {
         Request {
             group_id: GROUP.into(),
@@ -41,6 +42,7 @@ impl Client {
         }
     }
 
+    /// The next heartbeat: a join at epoch 0, and otherwise only what has changed.
     pub fn request(&mut self) -> Request {
         let mut request = self.bare_request(self.epoch);
         if self.epoch == 0 {

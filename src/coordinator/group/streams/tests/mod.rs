@@ -1,4 +1,5 @@
-//! Tests of streams groups, and their fixture: a shard on a bench, a controller and model clients.
+//! Tests of streams groups, and their fixture: a shard in the `Bench` harness, a controller and
+//! model clients.
 
 mod assignment;
 mod client;

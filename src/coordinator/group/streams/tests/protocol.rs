@@ -262,6 +262,7 @@ fn deleting_an_empty_group_removes_all_its_records_and_memory() {
     f.send(client.bare_request(-1));
     assert_eq!(delete(&mut f), None);
     let latest: BTreeMap<_, _> = f.bench.records().into_iter().map(|record| (record.key, record.value)).collect();
+    // The second byte of a key is its record type. These are Kafka's types for streams groups.
     assert_eq!(latest.keys().map(|key| key[1]).collect::<BTreeSet<_>>(), [17, 19, 20, 21, 22, 23].into());
     assert!(latest.values().all(Option::is_none));
     assert_eq!(f.bench.budget.usage().bytes, 0);

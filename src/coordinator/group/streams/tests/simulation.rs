@@ -49,6 +49,7 @@ struct Simulation {
     fixture: Fixture,
     random: StdRng,
     threads: Vec<Thread>,
+    /// The number of threads started so far, which gives each its member id.
     started: usize,
     /// The member that ran each task last, and its epoch at that time.
     owners: BTreeMap<TaskId, (String, i32)>,
@@ -99,6 +100,7 @@ impl Simulation {
         match self.random.random_range(0..200) {
             0..6 if self.threads.len() < THREADS_MAX => self.start_thread(None),
             6..12 if self.threads.len() > 1 => self.stop_thread(index),
+            // The member drops its tasks, and rejoins.
             12 => {
                 let client = &mut self.threads[index].client;
                 *client = Client { epoch: 0, assigned: Tasks::new(), owned: Tasks::new(), ..client.clone() };
@@ -182,6 +184,7 @@ impl Simulation {
         match pending.as_mut().map(oneshot::Receiver::try_recv) {
             None => self.send(index),
             Some(Err(oneshot::error::TryRecvError::Empty)) => {}
+            // The coordinator dropped or refused the call. The next arm is the group's own error.
             Some(Err(_) | Ok(Err(_))) => self.retry(index),
             Some(Ok(Ok(Err(error)))) => {
                 // A failover can undo the leave of a static member's predecessor.

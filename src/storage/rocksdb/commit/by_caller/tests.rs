@@ -1,4 +1,7 @@
 //! Tests the commits that a writer makes on its own thread instead of the commit thread.
+//!
+//! A *chore* is a closure that the commit thread runs between two commits. `settle` waits until all
+//! queued writes are committed.
 
 use super::*;
 use crate::log_store::{StoreOp, StoreWrite, WriteCompletion};
