@@ -94,8 +94,12 @@ async fn fence_once(kafka: &Kafka, id: &str) -> Result<(), ClientError> {
     let coordinator = coordinator_in(&kafka.image(), TRANSACTION_STATE_TOPIC, id)?;
     let coordinator = coordinator.ok_or_else(|| refused(ErrorCode::CoordinatorNotAvailable))?;
     // No transaction runs under the new epoch, and this timeout is within every maximum.
-    let request =
-        InitProducerIdRequest { transactional_id: Some(id.into()), transaction_timeout_ms: 1, ..Default::default() };
+    let request = InitProducerIdRequest {
+        transactional_id: Some(id.into()),
+        transaction_timeout_ms: 1,
+        must_abort: true,
+        ..Default::default()
+    };
     match kafka.send_once(coordinator, &request, i16::MAX).await?.error_code {
         // The outcome is decided, and the markers are being written.
         code if code == ErrorCode::ConcurrentTransactions.code() => Ok(()),

@@ -6,7 +6,6 @@ use super::transactions::response_code;
 use rookery_coordinator::transaction::Producer;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use rookery_security::tunnel::QUOTA_CLIENT_ID;
 
 /// The first version that knows PRODUCER_FENCED (KIP-588).
 const PRODUCER_FENCED_FROM: i16 = 4;
@@ -48,8 +47,7 @@ async fn transactional(
         return Err(ErrorCode::InvalidRequest);
     }
     let expected = (producer != Producer::NONE).then_some(producer);
-    // The HTTP API names a transactional id only to abort its transaction.
-    let must_abort = context.client_id.as_deref() == Some(QUOTA_CLIENT_ID);
     let principal = context.session.principal.clone();
-    handlers.transactions()?.init_producer(id, request.transaction_timeout_ms, expected, principal, must_abort).await
+    let timeout_ms = request.transaction_timeout_ms;
+    handlers.transactions()?.init_producer(id, timeout_ms, expected, principal, request.must_abort).await
 }

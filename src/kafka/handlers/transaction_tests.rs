@@ -175,6 +175,7 @@ async fn invalid_transaction_requests_change_nothing() {
         (InitProducerIdRequest { transaction_timeout_ms: 0, ..init_request() }, InvalidTransactionTimeout),
         (InitProducerIdRequest { producer_id: producer.id, ..init_request() }, InvalidRequest),
         (InitProducerIdRequest { producer_id: producer.id, producer_epoch: 9, ..init_request() }, ProducerFenced),
+        (InitProducerIdRequest { must_abort: true, ..init_request() }, InvalidTxnState),
     ] {
         assert_eq!(f.request_after_empty(5, &request).await.error_code, error.code());
     }

@@ -139,7 +139,7 @@ table! {
         UnknownTopicOrPartition, TopicAuthorizationFailed, OperationNotAttempted, PolicyViolation,
         ClusterAuthorizationFailed(4..), InvalidTxnState(4), TransactionAbortable(5..);
     AddOffsetsToTxn => GroupAuthorizationFailed;
-    // Only the HTTP API gets it from InitProducerId.
+    // InitProducerId returns it only for Rookery's tagged field `must_abort`.
     InitProducerId | EndTxn => InvalidTxnState;
     TxnOffsetCommit =>
         NotCoordinator, CoordinatorNotAvailable, CoordinatorLoadInProgress(2..), GroupAuthorizationFailed,

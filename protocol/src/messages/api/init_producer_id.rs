@@ -12,6 +12,8 @@ api! {
         producer_epoch: i16 [from(3)] = -1,
         enable2_pc: bool [from(6)],
         keep_prepared_txn: bool [from(6)],
+    } tagged {
+        10000 => must_abort: bool [from(2)],
     }
 
     response InitProducerIdResponse {
