@@ -83,8 +83,7 @@ impl ClusterAddress {
     }
 
     /// Drops a `client.id` of the properties file. By the command's own id, a broker knows that a
-    /// deleted credential means a deleted user, which then leaves its groups, and that a new user
-    /// must not replace another.
+    /// deleted credential means a deleted user, which then leaves its groups.
     pub fn with_own_client_id(mut self) -> Self {
         Arc::make_mut(&mut self.properties).client_id = None;
         self

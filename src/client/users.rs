@@ -98,17 +98,11 @@ pub fn set_password(
         salted_password: salted_password(mechanism, password, &salt, iterations.unsigned_abs()).to_vec().into(),
         salt: salt.clone().into(),
     });
-    Ok(AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: upsertions.into() })
+    Ok(AlterUserScramCredentialsRequest { upsertions: upsertions.into(), ..Default::default() })
 }
 
-/// Makes a [`set_password`] fail with [`is_taken`] if the user exists. Kafka's request has no field
-/// for that, so Rookery's own tools say it by naming SCRAM-SHA-256 first.
-pub fn only_new(mut request: AlterUserScramCredentialsRequest) -> AlterUserScramCredentialsRequest {
-    request.upsertions.sort_by_key(|upsertion| upsertion.mechanism != ScramMechanism::Sha256 as i8);
-    request
-}
-
-/// Whether an [`only_new`] has found the user. Its error code is also that of [`refuses_pair`].
+/// Whether a [`set_password`] with the tagged field `only_new` has found the user. Its error code
+/// is also that of [`refuses_pair`].
 pub fn is_taken(error: &ClientError) -> bool {
     let taken = SecurityError::UserExists.to_string();
     matches!(error, ClientError::Refused { message: Some(message), .. } if message.as_str() == taken)
@@ -122,14 +116,14 @@ pub fn refuses_pair(error: &ClientError) -> bool {
 /// One request for each mechanism of a [`set_password`].
 pub fn one_by_one(request: &AlterUserScramCredentialsRequest) -> Vec<AlterUserScramCredentialsRequest> {
     let upsertions = request.upsertions.iter().map(|upsertion| vec![upsertion.clone()]);
-    upsertions.map(|upsertions| AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions }).collect()
+    upsertions.map(|upsertions| AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).collect()
 }
 
 pub fn delete(user: &str, credentials: &Credentials) -> Vec<AlterUserScramCredentialsRequest> {
     let existing = MECHANISMS.into_iter().rev().filter(|(_, name)| credentials.contains_key(*name));
     let deletions =
         existing.map(|(mechanism, _)| vec![ScramCredentialDeletion { name: user.into(), mechanism: mechanism as i8 }]);
-    deletions.map(|deletions| AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() }).collect()
+    deletions.map(|deletions| AlterUserScramCredentialsRequest { deletions, ..Default::default() }).collect()
 }
 
 pub fn altered(response: &AlterUserScramCredentialsResponse) -> Result<(), ClientError> {

@@ -86,7 +86,7 @@ pub fn upsertion(user: &str) -> ScramCredentialUpsertion {
 /// The error code of each user, in the order of their names.
 pub fn alter(port: u16, upsertions: Vec<ScramCredentialUpsertion>, deleted: &[&str]) -> Vec<i16> {
     let deletions = deleted.iter().map(|user| ScramCredentialDeletion { name: (*user).into(), mechanism: 1 }).collect();
-    let request = AlterUserScramCredentialsRequest { upsertions, deletions };
+    let request = AlterUserScramCredentialsRequest { upsertions, deletions, only_new: false };
     let mut results = call_on(&mut plain(port, "admin"), 0, &request).results;
     results.sort_by_key(|result| result.user.clone());
     results.iter().map(|result| result.error_code).collect()
@@ -131,6 +131,23 @@ fn scram_credentials_are_validated_and_their_deletion_closes_connections() {
     assert_eq!(alter(port, Vec::new(), &["a"]), [0]);
     connections.into_iter().for_each(assert_closed);
     assert!(scram(port, "a", PASSWORD, "").is_none());
+
+    // Only the tagged field makes a request a creation, whatever the order of its mechanisms.
+    let set = |mechanisms: &[i8], salt: &'static str, only_new| {
+        let upsertions = mechanisms.iter().map(|&mechanism| ScramCredentialUpsertion {
+            mechanism,
+            salt: salt.into(),
+            salted_password: vec![1_u8; 32 * mechanism as usize].into(),
+            ..upsertion("new")
+        });
+        let request =
+            AlterUserScramCredentialsRequest { upsertions: upsertions.collect(), only_new, ..Default::default() };
+        call_on(&mut plain(port, "admin"), 0, &request).results[0].error_code
+    };
+    assert_eq!(set(&[2, 1], "first", true), 0);
+    assert_eq!(set(&[2, 1], "second", true), DuplicateResource.code());
+    assert_eq!(set(&[1], "second", true), ErrorCode::InvalidRequest.code());
+    assert_eq!(set(&[1, 2], "second", false), 0);
 }
 
 /// Runs a command that must succeed. Its input is the password `new`.

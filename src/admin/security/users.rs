@@ -83,14 +83,14 @@ pub async fn set_user(
     }
     let Json(NewPassword { password, iterations, only_new }) = body.map_err(without_values)?;
     let taken = format!("the user `{name}` already exists: change its password instead");
-    // A node of 0.4.0 ignores `users::only_new`.
+    // A node of 0.4.0 ignores the request's `only_new`.
     if only_new && all(&caller).await?.contains_key(&name) {
         return Err(Problem::conflict(taken));
     }
     let request = tokio::task::spawn_blocking(move || users::set_password(&name, &password, iterations)).await;
     let request = request.map_err(|_| interrupted())??;
     let per_mechanism = users::one_by_one(&request);
-    let request = if only_new { users::only_new(request) } else { request };
+    let request = AlterUserScramCredentialsRequest { only_new, ..request };
     match caller.kafka().send_idempotent(&request, |response| users::altered(&response)).await {
         Err(error) if users::is_taken(&error) => Err(Problem::conflict(taken)),
         Err(error) if users::refuses_pair(&error) => alter(caller, per_mechanism).await,

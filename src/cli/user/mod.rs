@@ -116,8 +116,7 @@ impl NewPassword {
 
 pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> Result<()> {
     let only_new = matches!(command, UserCommand::Create(_));
-    let needs_own_id = only_new || matches!(command, UserCommand::Delete { .. });
-    let cluster = if needs_own_id { cluster.with_own_client_id() } else { cluster };
+    let cluster = if matches!(command, UserCommand::Delete { .. }) { cluster.with_own_client_id() } else { cluster };
     let mut client = cluster.clone().client();
     let new = match command {
         UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,
@@ -165,7 +164,7 @@ pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> R
     let (password, request) = new.prepare()?;
     // Kept in case the cluster refuses to set both SCRAM mechanisms in one request.
     let mut requests = users::one_by_one(&request);
-    let request = if only_new { users::only_new(request) } else { request };
+    let request = AlterUserScramCredentialsRequest { only_new, ..request };
     let ends_login = false;
     match alter(&mut client, vec![request], ends_login).await {
         Err(error) if error.downcast_ref().is_some_and(users::refuses_pair) => {}

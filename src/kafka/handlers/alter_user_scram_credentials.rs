@@ -1,6 +1,7 @@
 //! AlterUserScramCredentials (key 51): sets and deletes SCRAM credentials (KIP-554).
 //!
 //! A salted password is enough to log in, so only the keys derived from it leave this broker.
+//! With Rookery's tagged field `only_new`, the controller refuses a user that exists.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -27,6 +28,7 @@ const ROOKERY_CLIENT_IDS: [&str; 2] = ["rookery-cli", "rookery-http"];
 const FIXED_USER: &str = "the user also has a fixed PLAIN password, which would stay valid: first remove it from the \
                           JAAS config or KAFKA_CLIENT_USERS, and restart. To lock the user out at once, use \
                           `rookery acl deny`";
+const NOT_ONE_PASSWORD: &str = "a request with only_new must set both credentials of one user, and nothing else";
 
 type Validated<T> = Result<T, (ErrorCode, &'static str)>;
 
@@ -39,9 +41,13 @@ pub async fn handle(
     let mut users = Vec::new();
     let mut changes = Vec::new();
     let is_rookery_tool = context.client_id.as_deref().is_some_and(|id| ROOKERY_CLIENT_IDS.contains(&id));
+    let change_count = request.deletions.len() + request.upsertions.len();
     for (user, of_user) in by_user(&request, is_rookery_tool) {
         let is_fixed = || handlers.security.as_ref().is_some_and(|security| security.sasl.is_fixed_user(&user));
         match of_user {
+            Ok(of_user) if request.only_new && (of_user.len() != 2 || change_count != 2) => {
+                results.push(result(user, ErrorCode::InvalidRequest.code(), Some(NOT_ONE_PASSWORD)));
+            }
             Ok(of_user) if is_rookery_tool && is_fixed() && ends_password(&handlers.broker.image(), &of_user[0]) => {
                 results.push(result(user, ErrorCode::PolicyViolation.code(), Some(FIXED_USER)));
             }
@@ -53,8 +59,8 @@ pub async fn handle(
         }
     }
     if !changes.is_empty() {
-        let can_create = is_rookery_tool && handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8);
-        let command = ControllerCommand::Security(match new_user(&changes).filter(|_| can_create) {
+        let creates = request.only_new && handlers.broker.image().features.is_finalized(FeatureLevel::METADATA_8);
+        let command = ControllerCommand::Security(match new_user(&changes).filter(|_| creates) {
             Some(user) => SecurityCommand::ImportUsers(vec![user]),
             None => SecurityCommand::AlterScram(changes),
         });
@@ -71,14 +77,11 @@ pub async fn handle(
     AlterUserScramCredentialsResponse { results, ..Default::default() }
 }
 
-/// The user, if the changes are those of [`rookery_client::users::only_new`].
+/// The user, if the changes set both credentials of one password.
 fn new_user(changes: &[ScramChange]) -> Option<ScramUser> {
-    let [first, second] = ScramChange::pair(changes)?;
-    (first.mechanism == ScramMechanism::Sha256 && first.user == second.user).then(|| ScramUser {
-        name: first.user.clone(),
-        credentials: vec![first.clone(), second.clone()],
-        is_pair: true,
-    })
+    let mut pair = ScramChange::pair(changes)?;
+    pair.sort_by_key(|credential| credential.mechanism != ScramMechanism::Sha256);
+    Some(ScramUser { name: pair[0].user.clone(), credentials: pair.into_iter().cloned().collect(), is_pair: true })
 }
 
 /// Whether the change deletes a credential, or replaces the stored password with another.

@@ -34,7 +34,7 @@ pub(super) async fn as_anonymous(f: &Fixture, key: ApiKey, version: i16) {
         ),
         ApiKey::AlterUserScramCredentials => {
             let request =
-                wire::AlterUserScramCredentialsRequest { deletions: vec![Default::default()], upsertions: Vec::new() };
+                wire::AlterUserScramCredentialsRequest { deletions: vec![Default::default()], ..Default::default() };
             assert_eq!(
                 f.request_after_empty(version, &request).await.results[0].error_code,
                 ErrorCode::UnsupportedSaslMechanism.code()

@@ -9,6 +9,8 @@ api! {
     request AlterUserScramCredentialsRequest {
         deletions: Vec<ScramCredentialDeletion>,
         upsertions: Vec<ScramCredentialUpsertion>,
+    } tagged {
+        10000 => only_new: bool,
     }
     struct ScramCredentialDeletion {
         name: SmolStr,

@@ -125,7 +125,7 @@ fn setting_one_mechanism_ends_a_stored_password() {
                     salt: salt.repeat(25).into(),
                     salted_password: vec![1_u8; 32 * mechanism as usize].into(),
                 }];
-                let request = AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() };
+                let request = AlterUserScramCredentialsRequest { upsertions, ..Default::default() };
                 assert_eq!(call(cluster.nodes[0].kafka, 0, &request).results[0].error_code, 0);
                 let users = command(&cluster, "user list --bootstrap");
                 let listed = users.as_array().unwrap().iter().find(|listed| listed["name"] == user).unwrap();
