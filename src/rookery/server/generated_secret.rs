@@ -59,7 +59,8 @@ pub async fn store(node: &NodeContext) -> Result<(), StartError> {
     match rookery_storage::blocking(move || secret.store()).await {
         None => {}
         Some(Ok(())) => tracing::info!(path, "generated the cluster secret"),
-        // The secret in memory still protects the peer port, and the next start tries again.
+        // The secret in memory still protects the peer port. The audit log retries before its first
+        // write, and without one the next start does.
         Some(Err(error)) => tracing::warn!(path, %error, "cannot store the generated cluster secret"),
     }
     security_tasks::start_audit(node)

@@ -166,6 +166,25 @@ async fn an_idle_log_verifies_after_its_key_is_retired() {
     log.stop().await;
 }
 
+#[tokio::test]
+async fn no_entry_is_written_until_a_generated_secret_is_stored() {
+    let mut node = Node::new();
+    let missing = node.config.directory.with_file_name("missing");
+    let file = missing.join("secret");
+    node.config.secret = ClusterSecret::generate(&file);
+    let (audit, log) = node.start();
+    while audit.finding().is_none() && node.paths().is_empty() {
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+    }
+    assert!(node.paths().is_empty());
+
+    fs::create_dir(missing).unwrap();
+    log.stop().await;
+    node.config.secret = ClusterSecret::load(&file).unwrap();
+    assert!(audit.finding().is_none() && !node.paths().is_empty());
+    assert_eq!(node.problems(log.heads().borrow().as_ref()), "");
+}
+
 #[test]
 fn a_failed_write_is_retried_without_loss_or_duplicates() {
     let node = Node::new();

@@ -116,7 +116,7 @@ impl AuditLog {
         let notify = |batch: Batch| batch.waiters.into_iter().for_each(|waiter| _ = waiter.send(()));
         loop {
             let mut batch = self.next_batch();
-            while let Err(error) = chain.append(&mut batch.entries) {
+            while let Err(error) = self.store_secret().and_then(|()| chain.append(&mut batch.entries)) {
                 metrics::counter!("rookery_audit_write_errors_total").increment(1);
                 if self.write_error.lock().replace(error.to_string()).is_none() {
                     tracing::error!(%error, "cannot write the audit log; retrying");
@@ -131,6 +131,16 @@ impl AuditLog {
             }
             notify(batch);
         }
+    }
+
+    /// Retries a generated secret that the node could not store. No entry is written before that,
+    /// because the next start would generate another secret and take the entries for tampering.
+    fn store_secret(&self) -> io::Result<()> {
+        if self.config.secret.is_stored() {
+            return Ok(());
+        }
+        let failed = |error| io::Error::other(format!("the generated cluster secret cannot be stored: {error}"));
+        self.config.secret.store().map_err(failed)
     }
 
     fn next_batch(&self) -> Batch {
