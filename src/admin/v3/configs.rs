@@ -48,7 +48,7 @@ struct ConfigData {
     synonyms: Vec<ConfigSynonymData>,
     /// A Rookery extension: what the config does. Starts with `No effect` if it is only accepted.
     documentation: Option<String>,
-    /// A Rookery extension: a duration or size in words, such as `7 days`.
+    /// A Rookery extension: a duration, size or rate in words, such as `7 days`.
     #[serde(skip_serializing_if = "Option::is_none")]
     meaning: Option<String>,
     /// A Rookery extension: how to write a duration or size.
@@ -65,7 +65,7 @@ struct ConfigSynonymData {
     name: String,
     value: Option<String>,
     source: &'static str,
-    /// A Rookery extension: a duration or size in words.
+    /// A Rookery extension: a duration, size or rate in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     meaning: Option<String>,
 }

@@ -1,6 +1,8 @@
-//! Amounts, durations and sizes in sentences. None is rounded.
+//! Amounts, durations, sizes and rates in sentences. None is rounded.
 
 use std::fmt::Display;
+
+const NO_LIMIT: &str = "no limit";
 
 /// Such as `1 record` or `2 records`.
 pub fn counted(count: impl Display, noun: &str) -> String {
@@ -10,16 +12,32 @@ pub fn counted(count: impl Display, noun: &str) -> String {
 
 /// What the value of a config means, if its name states a unit.
 pub fn meaning(name: &str, value: &str) -> Option<String> {
+    if name.ends_with("bytes.per.second") || name.ends_with("throttled.rate") {
+        return byte_rate(value, "s");
+    }
+    if name.ends_with("bytes.per.hour") {
+        return byte_rate(value, "h");
+    }
     let number: i64 = value.parse().ok()?;
     let in_words = match name.rsplit('.').next()? {
         "ms" => duration,
         "bytes" => size,
+        "rate" if number == i64::from(i32::MAX) => return Some(NO_LIMIT.to_owned()),
         _ => return None,
     };
     if number == i64::MAX || (number == -1 && name.contains("retention")) {
-        return Some("no limit".to_owned());
+        return Some(NO_LIMIT.to_owned());
     }
     u64::try_from(number).ok().map(in_words)
+}
+
+/// Such as `50 MiB/s`. `None` for 0, which stops some work and lifts the limit of other work.
+fn byte_rate(value: &str, period: &str) -> Option<String> {
+    // Kafka writes "no limit" as the largest long or double.
+    if value.parse::<f64>().ok()? >= i64::MAX as f64 {
+        return Some(NO_LIMIT.to_owned());
+    }
+    value.parse::<u64>().ok().filter(|bytes| *bytes > 0).map(|bytes| format!("{}/{period}", size(bytes)))
 }
 
 /// Such as `1 day 12 hours`.
@@ -61,6 +79,14 @@ mod tests {
             ("retention.bytes", "10485760", Some("10 MiB")),
             ("retention.bytes", "2000000000", Some("2 GB")),
             ("retention.bytes", "1001", Some("1001 bytes")),
+            ("balancer.bytes.per.second", "52428800", Some("50 MiB/s")),
+            ("balancer.bytes.per.hour", "1099511627776", Some("1 TiB/h")),
+            ("follower.replication.throttled.rate", "1000000", Some("1 MB/s")),
+            ("follower.replication.throttled.rate", "0", None),
+            ("follower.replication.throttled.rate", "9223372036854775807", Some("no limit")),
+            ("log.cleaner.io.max.bytes.per.second", "1.7976931348623157E308", Some("no limit")),
+            ("max.connection.creation.rate", "2147483647", Some("no limit")),
+            ("max.connection.creation.rate", "100", None),
             ("min.insync.replicas", "2", None),
         ] {
             assert_eq!(meaning(name, value).as_deref(), expected, "{name}={value}");
