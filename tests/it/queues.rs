@@ -268,6 +268,16 @@ fn group_commands_and_routes_know_share_groups() {
     assert_eq!(queues.api.get(config)["value"], "3");
     assert_eq!(queues.api.request("PUT", config, r#"{"value":"4"}"#).0, 204);
     assert_eq!(queues.api.get(config)["value"], "4");
+    for (name, group_types, is_internal) in [
+        ("errors.deadletterqueue.topic.name", json!(["SHARE"]), false),
+        ("rookery.share.created.topic.ids", json!(["SHARE"]), true),
+        ("consumer.session.timeout.ms", json!(["CLASSIC", "CONSUMER"]), false),
+        ("streams.session.timeout.ms", json!(["STREAMS"]), false),
+    ] {
+        let shown = queues.api.get(&format!("/groups/q/configs/{name}"));
+        assert_eq!(shown["group_types"], group_types, "{name}");
+        assert_eq!(shown["is_internal"], is_internal, "{name}");
+    }
 
     assert_eq!(queues.json("group list")[0]["type"], "SHARE");
     let lag = &queues.json("group describe q")["lags"][0];

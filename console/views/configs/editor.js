@@ -20,24 +20,23 @@ const INHERITED = {
 /** The configs that users look for most. They come first. */
 const COMMON = /^(log\.)?(cleanup\.policy|retention\.(ms|bytes)|min\.insync\.replicas|max\.message\.bytes|durability)$/;
 
-/** The configs in which Rookery keeps its own records. They are shown only if set, and not edited. */
-const INTERNAL = /^rookery\.(apply\.|share\.(created\.topic\.ids|mirrored\.topics)$)/;
-
 /**
  * Loads the configs and returns the function that draws them.
  * @param {import("../../lib/page.js").Page} page
  * @param {import("./store.js").Owner} owner
  * @param {() => boolean} mayAlter
- * @param {(name: string) => boolean} [applies] Whether a config can affect this owner.
+ * @param {(config: ConfigData) => boolean} [applies] Whether a config can affect this owner.
  */
 export function configEditor(page, owner, mayAlter, applies = () => true) {
   const store = configStore(owner);
   const configs = page.load(store.list, { every: 30_000 });
   const isOverride = (/** @type {ConfigData} */ config) => config.source === store.source;
+  const hasEffect = (/** @type {ConfigData} */ config) =>
+    applies(config) && !config.documentation?.startsWith("No effect");
 
   /** @param {ConfigData} config */
   function actions(config) {
-    if (!mayAlter() || config.is_read_only || INTERNAL.test(config.name)) return nothing;
+    if (!mayAlter() || config.is_read_only || config.is_internal) return nothing;
     const style = /** @type {const} */ ({ kind: "quiet", small: true, iconOnly: true });
     const reset = () => resetConfig(store, config);
     return [
@@ -74,9 +73,8 @@ export function configEditor(page, owner, mayAlter, applies = () => true) {
     const search = page.query("config").trim().toLowerCase();
     const matching = data.filter((config) => config.name.includes(search));
     matching.sort((a, b) => Number(COMMON.test(b.name)) - Number(COMMON.test(a.name)));
-    const isRelevant = (/** @type {ConfigData} */ { name, documentation }) =>
-      !INTERNAL.test(name) &&
-      (page.query("unused") || name === search || (applies(name) && !documentation?.startsWith("No effect")));
+    const isRelevant = (/** @type {ConfigData} */ config) =>
+      !config.is_internal && (page.query("unused") || config.name === search || hasEffect(config));
     const inherited = matching.filter((config) => !isOverride(config) && isRelevant(config));
     const dynamic = inherited.filter((config) => !config.is_read_only);
     const fixed = inherited.filter((config) => config.is_read_only);

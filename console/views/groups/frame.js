@@ -32,18 +32,6 @@ import { resetOffsets } from "./reset.js";
 /** @typedef {{ path: string, label: string, view: TabView, needs?: string, count?: () => format.Quantity }} Tab */
 
 /**
- * A config's prefix names the type of group that it affects. A classic group becomes a consumer
- * group when its members change their protocol.
- * @param {Group["type"] | undefined} type
- * @param {string} config
- */
-function appliesTo(type, config) {
-  if (/^(share|rookery\.share|errors\.deadletterqueue)\./.test(config)) return type === "SHARE";
-  if (config.startsWith("streams.")) return type === "STREAMS";
-  return !config.startsWith("consumer.") || type === "CONSUMER" || type === "CLASSIC";
-}
-
-/**
  * @param {Page} page
  * @param {"groups" | "queues"} section
  * @param {Tab[]} ownTabs They come before the members and the configs.
@@ -52,7 +40,8 @@ export function groupFrame(page, section, ownTabs) {
   const name = page.param("group");
   const details = page.load(load, { every: 3000 });
   const may = (/** @type {string} */ operation) => details.data?.authorized_operations.includes(operation) ?? false;
-  const applies = (/** @type {string} */ config) => appliesTo(details.data?.type, config);
+  /** @param {import("../../lib/api.js").Schema<"ConfigData">} config */
+  const applies = ({ group_types }) => group_types?.some((type) => type === details.data?.type) ?? true;
   const configsTab = () => configEditor(page, { group: name }, () => may("ALTER_CONFIGS"), applies);
   /** @type {Tab[]} */
   const allTabs = [

@@ -64,11 +64,28 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
 /// The rebalance protocol: classic, KIP-848, KIP-1071 or KIP-932.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
-enum GroupProtocol {
+pub(crate) enum GroupProtocol {
     Classic,
     Consumer,
     Streams,
     Share,
+}
+
+impl GroupProtocol {
+    /// The types of group that a group config affects, by its prefix.
+    pub(crate) fn affected_by(config: &str) -> Vec<Self> {
+        let has_prefix = |prefix: &str| config.starts_with(prefix);
+        if has_prefix("consumer.") {
+            // A classic group becomes a consumer group when its members change their protocol.
+            vec![Self::Classic, Self::Consumer]
+        } else if has_prefix("streams.") {
+            vec![Self::Streams]
+        } else if ["share.", "rookery.share.", "errors.deadletterqueue."].into_iter().any(has_prefix) {
+            vec![Self::Share]
+        } else {
+            vec![Self::Classic, Self::Consumer, Self::Streams, Self::Share]
+        }
+    }
 }
 
 /// An existing group, without the assignments of topics that the caller may not describe.

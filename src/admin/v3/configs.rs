@@ -7,13 +7,14 @@ use super::super::{Problem, named, segment};
 use super::resource::{List, Metadata, Page};
 use super::scope::Scope;
 use crate::extract::JsonBody;
+use crate::groups::GroupProtocol;
 use axum::Json;
 use axum::http::StatusCode;
 use rookery_client::{ClientError, configs};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult as Config;
 use rookery_raft::ids::NodeId;
-use rookery_raft::image::config_def::{self, ConfigDef, words};
+use rookery_raft::image::config_def::{self, ConfigDef, INTERNAL_GROUP_CONFIGS, words};
 use rookery_raft::record::ConfigResource;
 use rookery_raft::schemas::{PINNED_CONFIGS, SCHEMAS_TOPIC};
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,12 @@ struct ConfigData {
     /// A Rookery extension: the valid values, if they are few.
     #[serde(skip_serializing_if = "Option::is_none")]
     choices: Option<Vec<String>>,
+    /// A Rookery extension: the types of group that a group config affects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_types: Option<Vec<GroupProtocol>>,
+    /// A Rookery extension: whether Rookery keeps its own records in this group config.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_internal: Option<bool>,
 }
 
 /// The value of a config from one source.
@@ -205,6 +212,8 @@ impl Owner {
             meaning: config.value.as_deref().and_then(|value| words::meaning(name, value)),
             syntax: def.and_then(ConfigDef::syntax),
             choices: def.map(|def| def.kind.choices()).filter(|choices| !choices.is_empty()),
+            group_types: (self.family == "Group").then(|| GroupProtocol::affected_by(name)),
+            is_internal: (self.family == "Group").then(|| INTERNAL_GROUP_CONFIGS.contains(&name.as_str())),
             value: config.value.map(Into::into),
             is_default: source == DEFAULT,
             is_read_only: config.read_only || is_pinned,

@@ -33,7 +33,7 @@ pub mod words;
 
 pub(crate) use balancer::BALANCER_PREFIX;
 pub use group::{APPLY_CREATED, APPLY_GROUP_PREFIX, APPLY_PASSWORDS};
-pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS};
+pub use group::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS};
 pub use kind::{ConfigType, address_counts, is_listed_replica};
 pub use offset_reset::{OFFSET_RESET, OffsetReset};
 pub use saved_tails::SAVED_TAIL_RETENTION;
