@@ -167,6 +167,11 @@ fn pages_of_quotas_and_topic_configs_have_each_item_once() {
             page["next"].as_str().map(|next| format!("/admin/v1/quotas?limit=1&after={}", rookery_api::segment(next)));
     }
     assert!(entities.is_empty(), "{entities:?}");
+    let applicable = &api.get("/admin/v1/quotas?limit=1")["applicable"];
+    assert_eq!(applicable["ip"], json!(["connection_creation_rate"]));
+    let of_clients =
+        json!(["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"]);
+    assert_eq!([&applicable["user"], &applicable["client-id"]], [&of_clients; 2]);
 
     let topics = Vec::from_iter((0..60).map(|n| format!("t{n:02}")));
     call(cluster.nodes[0].kafka, 7, &creation(topics.clone(), false));

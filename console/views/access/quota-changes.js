@@ -10,8 +10,6 @@ import { loadAccounts } from "./memberships.js";
 /** @typedef {import("../../lib/api.js").Schema<"EntityQuotas">} EntityQuotas */
 /** @typedef {EntityQuotas["entity"]} Entity */
 
-/** The only quota of an address, and one that no other entity has. */
-const CONNECTION_RATE = "connection_creation_rate";
 const BYTES = { text: format.byteRate, hint: "Bytes per second, such as 10 MiB." };
 
 /** @type {{ name: string, label: string, hint: string, text: (limit: number) => string }[]} */
@@ -25,7 +23,12 @@ export const QUOTAS = [
     hint: "Created or deleted per second.",
     text: (n) => `${n}/s`,
   },
-  { name: CONNECTION_RATE, label: "Connections", hint: "New connections per second.", text: (n) => `${n}/s` },
+  {
+    name: "connection_creation_rate",
+    label: "Connections",
+    hint: "New connections per second.",
+    text: (n) => `${n}/s`,
+  },
 ];
 const ENTITY_TYPES = new Map(Object.entries({ user: "user", "client-id": "client id", ip: "address" }));
 const SCOPES = Object.entries({
@@ -65,13 +68,14 @@ function sideBySide(fields) {
  * @param {EntityQuotas} initial What the form starts with.
  * @param {{ isStored?: boolean }} [options] With `isStored`, it edits the quotas of that entity.
  */
-export function editQuotas(initial, { isStored = false } = {}) {
+export async function editQuotas(initial, { isStored = false } = {}) {
+  const { applicable: byType } = await api.get("/admin/v1/quotas", { query: { limit: 1 } });
   let scope = [...ENTITY_TYPES.keys()].filter((type) => type in initial.entity).join(" ");
   const stored = isStored ? limitTexts(initial.limits) : {};
   /** @type {Record<string, string | null>} What was typed, also into fields that are now hidden. */
   const draft = { ...initial.entity, ...limitTexts(initial.limits) };
   const typed = (/** @type {string} */ name) => (draft[name] ?? "").trim();
-  const applicable = () => QUOTAS.filter(({ name }) => (name === CONNECTION_RATE) === (scope === "ip"));
+  const applicable = () => QUOTAS.filter(({ name }) => scope.split(" ").every((type) => byType[type]?.includes(name)));
 
   /** @param {{ name: string, label: string, hint: string, required?: boolean, placeholder?: string }} spec */
   function draftField(spec) {

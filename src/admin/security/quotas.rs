@@ -7,7 +7,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use rookery_client::quotas;
 use rookery_protocol::messages::DescribeClientQuotasRequest;
-use rookery_raft::controller::security_control::QuotaKind;
+use rookery_raft::controller::security_control::{ENTITY_CLIENT_ID, ENTITY_IP, ENTITY_USER, QuotaKind};
 use rookery_raft::image::config_def::units;
 use rookery_raft::record::QuotaEntity;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,8 @@ pub struct QuotaPage {
     quotas: Vec<EntityQuotas>,
     /// The `after` value for the next page; null on the last page.
     next: Option<String>,
+    /// The names of the quotas that each entity type can have.
+    applicable: BTreeMap<String, Vec<String>>,
 }
 
 /// The quotas of one entity.
@@ -82,7 +84,15 @@ pub async fn list_quotas(caller: Caller, Query(query): Query<PageQuery>) -> Resu
     let (page, next) = query.cut(all, |(entity, _)| EntityKey(entity.to_vec()))?;
     let quotas =
         page.into_iter().map(|(entity, limits)| EntityQuotas { entity: names(entity), limits: limits.clone() });
-    Ok(Json(QuotaPage { quotas: quotas.collect(), next }))
+    Ok(Json(QuotaPage { quotas: quotas.collect(), next, applicable: applicable() }))
+}
+
+fn applicable() -> BTreeMap<String, Vec<String>> {
+    let of_type = |entity_type: &str| {
+        let kinds = QuotaKind::ALL.into_iter().filter(|kind| kind.applies_to(entity_type));
+        (entity_type.to_owned(), kinds.map(|kind| kind.key().to_owned()).collect::<Vec<_>>())
+    };
+    [ENTITY_USER, ENTITY_CLIENT_ID, ENTITY_IP].into_iter().map(of_type).collect()
 }
 
 /// An entity as the key of a list: `{"user":"alice"}`.

@@ -45,6 +45,11 @@ impl QuotaKind {
         }
     }
 
+    /// Whether an entity of this [`QuotaEntity::kind`] can have the quota.
+    pub fn applies_to(self, entity_kind: &str) -> bool {
+        (self == Self::Connection) == (entity_kind == ENTITY_IP)
+    }
+
     /// The largest value, if the quota is a whole number.
     fn integer_max(self) -> Option<i64> {
         match self {
@@ -116,8 +121,7 @@ fn normalize(entity: &[QuotaEntity]) -> Result<Vec<QuotaEntity>, SecurityError> 
 }
 
 fn check_values(entity: &[QuotaEntity], values: &[(String, Option<f64>)]) -> Result<(), SecurityError> {
-    let is_address = entity.iter().any(|part| part.kind == ENTITY_IP);
-    let kinds = QuotaKind::ALL.into_iter().filter(|kind| (*kind == QuotaKind::Connection) == is_address);
+    let kinds = QuotaKind::ALL.into_iter().filter(|kind| entity.iter().all(|part| kind.applies_to(&part.kind)));
     let mut seen = BTreeSet::new();
     for (key, value) in values {
         if !seen.insert(key) {
