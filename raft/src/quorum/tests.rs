@@ -423,7 +423,8 @@ impl Cluster {
     /// Sets the range of the one-way latency and the maximum scheduling delay, in milliseconds.
     fn set_latency(&self, one_way: (u64, u64), late: u64) {
         let ms = Duration::from_millis;
-        *self.network.latency.lock() = Latency { one_way: (ms(one_way.0), ms(one_way.1)), late: ms(late) };
+        let one_way = (ms(one_way.0), ms(one_way.1));
+        *self.network.latency.lock() = Latency { one_way, late: ms(late) };
         wake_late(ms(late));
     }
 

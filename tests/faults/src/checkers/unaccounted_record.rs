@@ -1,8 +1,8 @@
 //! unaccounted-record: after a fault of the group `irreversible`, an acknowledged record of its
 //! topic is not readable, not saved, and not inside the injected damage and reported as lost.
 //!
-//! An account lists where each such record was found. A record is saved if a node has kept it in a
-//! file when it cut the record from its log.
+//! An account lists where each such record is. A record is saved if a node has kept it in a file
+//! when it cut the record from its log.
 
 use crate::facts::Facts;
 use crate::history::Time;
