@@ -12,7 +12,7 @@
 #[cfg(any(test, feature = "testing"))]
 macro_rules! mutation {
     ($mutation:ident) => {
-        $crate::mutation::Mutation::$mutation.is_planted()
+        $crate::mutation::is($crate::mutation::Mutation::$mutation)
     };
 }
 #[cfg(not(any(test, feature = "testing")))]
@@ -23,26 +23,52 @@ macro_rules! mutation {
 }
 pub(crate) use mutation;
 
+/// Declares a crate's `Mutation` enum and its switch. The broker's mutations use it too.
+#[macro_export]
+macro_rules! mutations {
+    ($($(#[$doc:meta])* $mutation:ident,)*) => {
+        /// A deliberate bug that a test can plant.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Mutation { $($(#[$doc])* $mutation,)* }
+
+        impl Mutation {
+            /// Every mutation.
+            pub const ALL: &[Mutation] = &[$(Mutation::$mutation,)*];
+        }
+
+        std::thread_local! {
+            static PLANTED: [std::cell::Cell<bool>; Mutation::ALL.len()] =
+                const { [const { std::cell::Cell::new(false) }; Mutation::ALL.len()] };
+        }
+
+        /// Whether this mutation is planted on this thread.
+        pub fn is(mutation: Mutation) -> bool {
+            PLANTED.with(|planted| planted[mutation as usize].get())
+        }
+
+        /// Plants a mutation on this thread, in addition to any others, until the guard is dropped.
+        #[must_use]
+        pub fn plant(mutation: Mutation) -> Planted {
+            PLANTED.with(|planted| planted[mutation as usize].set(true));
+            Planted(mutation)
+        }
+
+        /// Removes the mutation when dropped.
+        pub struct Planted(Mutation);
+
+        impl Drop for Planted {
+            fn drop(&mut self) {
+                PLANTED.with(|planted| planted[self.0 as usize].set(false));
+            }
+        }
+    };
+}
+
 #[cfg(any(test, feature = "testing"))]
 pub use switch::*;
 
 #[cfg(any(test, feature = "testing"))]
 mod switch {
-    use std::cell::Cell;
-
-    macro_rules! mutations {
-        ($($(#[$doc:meta])* $mutation:ident,)*) => {
-            /// A mutation of the quorum or the controller.
-            #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            pub enum Mutation { $($(#[$doc])* $mutation,)* }
-
-            impl Mutation {
-                /// Every variant.
-                pub const ALL: &[Mutation] = &[$(Mutation::$mutation,)*];
-            }
-        };
-    }
-
     mutations! {
         /// AlterPartition is accepted with a stale leader epoch or partition epoch.
         SkipEpochsOfIsrChange,
@@ -135,38 +161,11 @@ mod switch {
         RewriteIgnoresRemoteEpochs,
     }
 
-    impl Mutation {
-        /// Enables the mutation on this thread, in addition to any others, until the guard
-        /// is dropped.
-        #[must_use]
-        pub fn plant(self) -> Planted {
-            PLANTED.with(|planted| planted[self as usize].set(true));
-            Planted(self)
-        }
-
-        pub(crate) fn is_planted(self) -> bool {
-            PLANTED.with(|planted| planted[self as usize].get())
-        }
-    }
-
-    thread_local! {
-        static PLANTED: [Cell<bool>; Mutation::ALL.len()] = const { [const { Cell::new(false) }; Mutation::ALL.len()] };
-    }
-
-    /// Disables the mutation when dropped.
-    pub struct Planted(Mutation);
-
-    impl Drop for Planted {
-        fn drop(&mut self) {
-            PLANTED.with(|planted| planted[self.0 as usize].set(false));
-        }
-    }
-
     #[test]
     fn each_mutation_stays_planted_until_its_own_guard_is_dropped() {
-        let planted = || [Mutation::FenceKeepsIsr, Mutation::IgnoreStamps].map(Mutation::is_planted);
-        let _first = Mutation::FenceKeepsIsr.plant();
-        let second = Mutation::IgnoreStamps.plant();
+        let planted = || [Mutation::FenceKeepsIsr, Mutation::IgnoreStamps].map(is);
+        let _first = plant(Mutation::FenceKeepsIsr);
+        let second = plant(Mutation::IgnoreStamps);
         assert_eq!(planted(), [true, true]);
         drop(second);
         assert_eq!(planted(), [true, false]);

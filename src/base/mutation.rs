@@ -25,22 +25,7 @@ pub use switch::*;
 
 #[cfg(any(test, feature = "testing"))]
 mod switch {
-    use std::cell::Cell;
-
-    macro_rules! mutations {
-        ($($(#[$doc:meta])* $mutation:ident,)*) => {
-            /// The broker's mutations.
-            #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-            pub enum Mutation { $($(#[$doc])* $mutation,)* }
-
-            impl Mutation {
-                /// Every mutation.
-                pub const ALL: &[Mutation] = &[$(Mutation::$mutation,)*];
-            }
-        };
-    }
-
-    mutations! {
+    rookery_raft::mutations! {
         /// The leader counts its own log end instead of its synced end.
         AckBeforeFsync,
         /// A process with a voter's identity is served without a probe of the voter's address.
@@ -500,30 +485,5 @@ mod switch {
         KeepCachedReadAfterTruncation,
         /// A cached read stays valid after a step of the cleaner.
         KeepCachedReadAfterCleaning,
-    }
-
-    thread_local! {
-        static PLANTED: [Cell<bool>; Mutation::ALL.len()] = const { [const { Cell::new(false) }; Mutation::ALL.len()] };
-    }
-
-    /// Whether this mutation is planted on this thread.
-    pub fn is(mutation: Mutation) -> bool {
-        PLANTED.with(|planted| planted[mutation as usize].get())
-    }
-
-    /// Plants a mutation on this thread, in addition to any others, until the guard is dropped.
-    #[must_use]
-    pub fn plant(mutation: Mutation) -> Planted {
-        PLANTED.with(|planted| planted[mutation as usize].set(true));
-        Planted(mutation)
-    }
-
-    /// Removes the mutation when dropped.
-    pub struct Planted(Mutation);
-
-    impl Drop for Planted {
-        fn drop(&mut self) {
-            PLANTED.with(|planted| planted[self.0 as usize].set(false));
-        }
     }
 }

@@ -62,7 +62,7 @@ impl AnyMutation {
     fn plant(self) -> (Option<broker::Planted>, Option<raft::Planted>) {
         match self {
             AnyMutation::Broker(mutation) => (Some(broker::plant(mutation)), None),
-            AnyMutation::Controller(mutation) => (None, Some(mutation.plant())),
+            AnyMutation::Controller(mutation) => (None, Some(raft::plant(mutation))),
         }
     }
 }

@@ -411,7 +411,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "the old member stayed in the ISR")]
     fn an_elr_winner_that_joins_the_old_isr_is_caught() {
-        let _planted = crate::mutation::Mutation::ElrWinnerJoinsOldIsr.plant();
+        let _planted = crate::mutation::plant(crate::mutation::Mutation::ElrWinnerJoinsOldIsr);
         a_leader_from_the_elr_replaces_the_isr();
     }
 

@@ -473,7 +473,7 @@ fn an_unclean_election_skips_a_replica_with_a_failed_log() {
 #[test]
 #[should_panic(expected = "the failed log was elected")]
 fn an_electable_failed_log_is_caught() {
-    let _planted = crate::mutation::Mutation::GivenUpCanLead.plant();
+    let _planted = crate::mutation::plant(crate::mutation::Mutation::GivenUpCanLead);
     an_unclean_election_skips_a_replica_with_a_failed_log();
 }
 

@@ -1339,7 +1339,7 @@ fn a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing() 
 #[test]
 #[should_panic(expected = "without a lease: Ok")]
 fn a_response_without_a_lease_is_caught() {
-    let _planted = crate::mutation::Mutation::AnswerWithoutLease.plant();
+    let _planted = crate::mutation::plant(crate::mutation::Mutation::AnswerWithoutLease);
     a_request_queued_before_a_long_pause_is_refused_although_it_writes_nothing();
 }
 

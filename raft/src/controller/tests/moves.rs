@@ -45,7 +45,7 @@ fn removing_a_replica_starts_a_new_leader_epoch() {
 #[test]
 #[should_panic(expected = "the old position still counts")]
 fn a_removal_without_a_new_leader_epoch_is_caught() {
-    let _planted = crate::mutation::Mutation::RemovedReplicaIsBelieved.plant();
+    let _planted = crate::mutation::plant(crate::mutation::Mutation::RemovedReplicaIsBelieved);
     removing_a_replica_starts_a_new_leader_epoch();
 }
 

@@ -98,7 +98,7 @@ fn every_check_of_a_commit_is_needed() {
         let mut wrong = prepare(&cluster, id, 20);
         edit(&mut wrong);
         assert_eq!(commit(&mut cluster, &[wrong]), [false], "{wrong:?}");
-        let _planted = mutation.plant();
+        let _planted = crate::mutation::plant(mutation);
         assert_eq!(commit(&mut cluster, &[wrong]), [true], "{wrong:?}");
     }
 }

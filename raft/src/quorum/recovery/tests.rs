@@ -265,6 +265,6 @@ fn a_bucket_restore_jumps_above_the_pointers_and_an_earlier_restore() {
     assert_eq!([epoch(&first), epoch(&second)], [6_000_000, 7_000_000]);
     assert!(second.offset > first.offset && second.next_producer_id > first.next_producer_id);
 
-    let _planted = Mutation::RewriteIgnoresRemoteEpochs.plant();
+    let _planted = crate::mutation::plant(Mutation::RewriteIgnoresRemoteEpochs);
     assert_eq!(epoch(&restored(&source, BucketRestore::default())), 1_000_000);
 }

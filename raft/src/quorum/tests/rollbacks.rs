@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// Runs `scenario`, and checks that with `mutation` it fails with the message `expected`.
 fn simulate_and_mutate<F: Future<Output = ()>>(mutation: Mutation, expected: &str, scenario: impl Fn() -> F) {
     simulate(&scenario);
-    let _planted = mutation.plant();
+    let _planted = crate::mutation::plant(mutation);
     let panic = catch_unwind(AssertUnwindSafe(|| simulate(&scenario))).expect_err("the mutation is caught");
     let message = panic.downcast_ref::<String>().expect("a formatted message");
     assert!(message.contains(expected), "{message}");

@@ -243,7 +243,7 @@ fn every_rule_is_needed() {
         (Mutation::DiscardedHistoryCounts, 13),
         (Mutation::ElectionRanksAllReplicas, 2076),
     ] {
-        let planted = mutation.plant();
+        let planted = crate::mutation::plant(mutation);
         let (seed, invariant) =
             first_violation(first_seed..20_000).unwrap_or_else(|| panic!("{mutation:?} is not noticed"));
         drop(planted);

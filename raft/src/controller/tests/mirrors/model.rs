@@ -201,6 +201,6 @@ fn random_histories_keep_the_invariants_after_every_entry() {
 #[test]
 #[should_panic(expected = "invariant 7")]
 fn random_histories_catch_a_split_promotion() {
-    let _planted = Mutation::SplitPromotion.plant();
+    let _planted = crate::mutation::plant(Mutation::SplitPromotion);
     random_histories_keep_the_invariants_after_every_entry();
 }
