@@ -268,7 +268,7 @@ impl ChangePreview {
 pub struct ParsedConfig {
     pub name: String,
     pub value: String,
-    /// A duration or size in words, such as `6 minutes`.
+    /// A duration, size or rate in words, such as `6 minutes`.
     pub meaning: Option<String>,
 }
 
