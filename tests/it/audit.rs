@@ -25,6 +25,7 @@ fn verify(cluster: &Cluster) -> Value {
     result
 }
 
+/// A secured cluster whose nodes are not launched yet.
 fn planned(roles: &[Role]) -> Cluster {
     let mut cluster = Cluster::planned(roles);
     cluster.secure();
@@ -74,6 +75,8 @@ fn any_node_lists_the_entries_and_detects_a_removed_tail() {
         assert!(matches!(response, Err(ureq::Error::StatusCode(400))), "{query}");
     }
 
+    // The anchor is the hash of a recent entry, stored in the metadata log. An audit file that is
+    // cut short still verifies by itself, so only the anchor reveals the cut.
     cluster.until("the log is anchored", || verify(&cluster)["logs"][1]["anchored_sequence"].as_u64());
     cluster.kill(1);
     assert_eq!(verify(&cluster)["unavailable"][0]["node"], 2);

@@ -48,23 +48,27 @@ pub fn handshake(port: u16, mechanism: &str) -> TcpStream {
     stream
 }
 
+/// Sends one SASL message. Returns the server's reply, or `None` if the login is refused.
 pub fn authenticate(stream: &mut TcpStream, message: String) -> Option<String> {
     let response = call_on(stream, 2, &SaslAuthenticateRequest { auth_bytes: message.into() });
     (response.error_code == 0).then(|| String::from_utf8(response.auth_bytes.into()).unwrap())
 }
 
+/// A connection on which `user` has logged in with PLAIN.
 pub fn plain(port: u16, user: &str) -> TcpStream {
     let mut stream = handshake(port, "PLAIN");
     authenticate(&mut stream, format!("\0{user}\0{PASSWORD}")).unwrap();
     stream
 }
 
+/// The SaltedPassword of SCRAM-SHA-256 (RFC 5802).
 fn salted(password: &str, salt: &[u8]) -> Vec<u8> {
     let mut salted = vec![0; 32];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, 4096.try_into().unwrap(), salt, password.as_bytes(), &mut salted);
     salted
 }
 
+/// Logs in with SCRAM-SHA-256. `extensions` is appended to the client's first message.
 pub fn scram(port: u16, user: &str, password: &str, extensions: &str) -> Option<TcpStream> {
     let mac = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     let mut stream = handshake(port, "SCRAM-SHA-256");
@@ -83,7 +87,8 @@ pub fn upsertion(user: &str) -> ScramCredentialUpsertion {
     ScramCredentialUpsertion { name: user.into(), mechanism: 1, iterations: 4096, salt: "salt".into(), salted_password }
 }
 
-/// The error code of each user, in the order of their names.
+/// Alters SCRAM credentials as `admin`. Returns each user's error code, in the order of their
+/// names.
 pub fn alter(port: u16, upsertions: Vec<ScramCredentialUpsertion>, deleted: &[&str]) -> Vec<i16> {
     let deletions = deleted.iter().map(|user| ScramCredentialDeletion { name: (*user).into(), mechanism: 1 }).collect();
     let request = AlterUserScramCredentialsRequest { upsertions, deletions, only_new: false };
@@ -236,6 +241,8 @@ fn deleting_or_revoking_a_user_ends_only_its_tokens() {
     assert_eq!(logins().map(|login| login.is_some()), [false, false, true]);
     [deleted, revoked].into_iter().for_each(assert_closed);
 
+    // Sends `GET /metrics` over the Kafka port (Rookery's API key 32000), and returns the HTTP
+    // status. 421 directs the client to the HTTP port.
     let tunnel_status = |mut stream: TcpStream| {
         stream.write_all(b"\0\0\0\x18\x7d\0\0\0\0\0\0\x01\0\0\0\x0cGET /metrics").unwrap();
         let mut head = [0; 10];
@@ -350,6 +357,8 @@ fn a_thousand_stalled_and_failing_logins_neither_lock_out_a_client_nor_cause_a_f
 
     let begin = request_frame(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 0, 1, None).unwrap().into_bytes();
     let wrong = [&begin[..], b"\0\0\0\x0a\0a\0hunter2"].concat();
+    // Three logins that stall (at once, after the handshake, and inside a frame), and two that
+    // fail.
     let attempts: [&[u8]; 5] = [b"", &begin, &500_000_u32.to_be_bytes(), &wrong, &wrong];
     let connect = |bytes: &&[u8]| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();

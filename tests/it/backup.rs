@@ -21,6 +21,7 @@ pub(crate) fn restore_args<'a>(from: &'a Path, data_dir: &'a Path, more: &[&'a s
     [&["restore", "--from", text(from), "--data-dir", text(data_dir)], more].concat()
 }
 
+/// Runs a command that must succeed, and returns its JSON output.
 pub(crate) fn succeed(args: &[&str]) -> Value {
     let output = rookery(&[args, &["--output", "json"]].concat(), "");
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -43,6 +44,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
+/// Every file under `path`, except `reserve`, which only sets disk space aside.
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

@@ -12,7 +12,7 @@ use std::io::Write;
 
 const PAGE: &str = include_str!("../../docs/operate/bad-day.md");
 
-/// Follows the page's code blocks in their order.
+/// Acts as the page's reader: follows its code blocks in their order.
 struct Reader<'a> {
     cluster: &'a Cluster,
     blocks: VecDeque<&'static str>,

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 /// How long requests are sent. Every version of every API is sent once, even if that takes longer.
 const DURATION: Duration = Duration::from_secs(12);
 /// How long to wait for a response. Many requests ask the broker to delay theirs much longer.
-const ANSWER_MAX: Duration = Duration::from_millis(50);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);
 const CLIENTS: usize = 4;
 /// Topics whose names also occur in random requests.
 const GUESSABLE_TOPICS: [&str; 3] = ["a", "Z", "7"];
@@ -55,8 +55,8 @@ fn no_request_ends_a_node_or_changes_what_it_does_not_name() {
     let until = Instant::now() + DURATION;
     let responses: usize = thread::scope(|scope| {
         let clients = (0..CLIENTS).zip(seed..).map(|(client, seed)| {
-            let mine: Vec<_> = offered.iter().copied().skip(client).step_by(CLIENTS).collect();
-            scope.spawn(move || attack(port, &mine, &mut Dice(seed), until))
+            let own_apis: Vec<_> = offered.iter().copied().skip(client).step_by(CLIENTS).collect();
+            scope.spawn(move || attack(port, &own_apis, &mut Dice(seed), until))
         });
         clients.collect::<Vec<_>>().into_iter().map(|client| client.join().unwrap()).sum()
     });
@@ -122,10 +122,10 @@ fn framed(payload: &[u8]) -> Vec<u8> {
     [&i32::try_from(payload.len()).unwrap().to_be_bytes(), payload].concat()
 }
 
-/// Sends a frame. `None` if the connection closes or no response arrives within `ANSWER_MAX`.
+/// Sends a frame. `None` if the connection closes or no response arrives within `RESPONSE_TIMEOUT`.
 fn exchange(port: u16, frame: &[u8]) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
     stream.write_all(frame).ok()?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;

@@ -13,7 +13,7 @@ use std::net::TcpStream;
 const JSON: &str = "application/json";
 /// One byte more than the API reads.
 const BODY_BYTES: usize = (1 << 20) + 1;
-/// More than a name may have in Kafka's older notation, less than a URL may have.
+/// Longer than a Kafka string with a 16-bit length can be, but short enough for a URL.
 const NAME_BYTES: usize = 40_000;
 /// Neither the name of anything in the cluster nor the number of a broker or a partition.
 const NAMES: [&str; 7] = ["%FF", "", "..", "..%2F..%2Fetc", "%00%0D%0A%1B", "-1", "99999999999999999999"];
@@ -29,7 +29,8 @@ pub fn is_refused(cluster: &Cluster, i: usize, api: &Api) {
     let (port, document) = (cluster.nodes[i].http, cluster.get(i, "/openapi.json").unwrap());
     for (path, item) in document["paths"].as_object().unwrap() {
         for method in ["get", "put", "post", "patch", "delete"] {
-            // The registry is as lenient as Confluent's, and has its errors: see `schemas/api.rs`.
+            // The schema registry is as lenient as Confluent's, and uses Confluent's error format:
+            // see `schemas/api.rs`.
             if let Some(described) = item.get(method).filter(|described| described["tags"][0] != "schemas") {
                 let method = method.to_uppercase();
                 let operation = Operation { port, cluster_id: api.cluster_id(), method, path, described };

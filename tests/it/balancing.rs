@@ -1,4 +1,6 @@
-//! The commands of docs/operate/balancing.md, on real processes.
+//! Tests the balancer with the commands of docs/operate/balancing.md, on real processes. In mode
+//! `heal` it rebuilds the replicas of a dead broker, and in mode `full` it also evens out the
+//! brokers.
 
 use crate::harness::{Cluster, Role, expected};
 use serde_json::{Value, json};

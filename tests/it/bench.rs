@@ -22,7 +22,7 @@ fn report(output: &Output) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-fn begin(cluster: &Cluster, command: &str, topic: &str, more: &[&str]) -> Child {
+fn start_in_background(cluster: &Cluster, command: &str, topic: &str, more: &[&str]) -> Child {
     Command::new(env!("CARGO_BIN_EXE_rookery"))
         .args(arguments(command, topic, more))
         .args(["--bootstrap", &cluster.bootstrap()])
@@ -108,7 +108,8 @@ fn every_reader_reads_everything() {
 #[test]
 fn a_leader_that_is_killed_loses_and_repeats_nothing() {
     let mut cluster = Cluster::start(1);
-    let running = begin(&cluster, "end-to-end", "t", &["--partitions", "3", "--rate", "400", "--records", "1600"]);
+    let running =
+        start_in_background(&cluster, "end-to-end", "t", &["--partitions", "3", "--rate", "400", "--records", "1600"]);
     cluster.until("records come", || (count(&cluster, "t") > 100).then_some(()));
     cluster.kill(0);
     cluster.launch(0);
@@ -130,7 +131,7 @@ fn a_leader_that_is_killed_loses_and_repeats_nothing() {
 #[test]
 fn an_interrupted_run_reports_its_measurements() {
     let cluster = Cluster::start(1);
-    let running = begin(&cluster, "produce", "t", &["--partitions", "2", "--duration", "10m"]);
+    let running = start_in_background(&cluster, "produce", "t", &["--partitions", "2", "--duration", "10m"]);
     cluster.until("records come", || (count(&cluster, "t") > 0).then_some(()));
     let signalled = Command::new("kill").args(["-INT", &running.id().to_string()]).status().unwrap();
     assert!(signalled.success());

@@ -115,6 +115,8 @@ fn scaling_down_and_up_again_leaves_a_healthy_cluster() {
         cluster.admin_ok(&["broker", "drain", "4"]);
         assert!(cluster.terminate(3).success());
         wait_healthy(&cluster, "3 of 3 in service; drained and down: 4 (`rookery broker remove 4`)");
+        // A retired broker is drained and down. Unlike a fenced one, it is not reported as a
+        // failure.
         cluster.until("the broker counts as retired", || {
             let page = cluster.metrics(cluster.controller(0)?);
             (page.contains(r#"brokers{state="retired"} 1"#) && page.contains(r#"brokers{state="fenced"} 0"#))
@@ -184,7 +186,7 @@ fn reassign_manually(cluster: &Cluster) {
 #[test]
 fn racks_and_preferred_leaders_are_kept_while_brokers_come_and_go() {
     const RACKS: [&str; 5] = ["a", "b", "c", "a", "b"];
-    let is_kept = |cluster: &Cluster| {
+    let assert_racks_and_leaders = |cluster: &Cluster| {
         cluster.wait_until_settled("t");
         let partitions = || metadata(cluster.nodes[0].kafka).topics.into_iter().flat_map(|topic| topic.partitions);
         for partition in partitions() {
@@ -205,7 +207,7 @@ fn racks_and_preferred_leaders_are_kept_while_brokers_come_and_go() {
     (3..5).for_each(|i| cluster.wait_ready(i));
     cluster.until("the first node knows all", || (metadata(cluster.nodes[0].kafka).brokers.len() == 5).then_some(()));
     cluster.admin_ok(&["reassign", "balance"]);
-    is_kept(&cluster);
+    assert_racks_and_leaders(&cluster);
     assert_eq!(cluster.replicas(), [(1, 5), (2, 5), (3, 10), (4, 5), (5, 5)], "racks come before even shares");
 
     cluster.admin_ok(&["broker", "drain", "4"]);
@@ -214,7 +216,7 @@ fn racks_and_preferred_leaders_are_kept_while_brokers_come_and_go() {
         cluster.admin(&["broker", "remove", "4"]);
         (cluster.replicas().len() == 4).then_some(())
     });
-    is_kept(&cluster);
+    assert_racks_and_leaders(&cluster);
     assert_eq!(cluster.replicas(), [(1, 10), (2, 5), (3, 10), (5, 5)]);
     assert_eq!(cluster.consume("t"), expected(2000));
 }

@@ -1,4 +1,5 @@
-//! `rookery clients`, the findings about clients, and the use of a topic in `topic describe`.
+//! Tests `rookery clients`, the findings (problems that `rookery health` reports) about clients,
+//! and the use of a topic in `topic describe`.
 
 use crate::harness::{Cluster, Socket, WAIT_TIMEOUT, call_on};
 use rookery_protocol::batch::RecordBatchBuilder;
@@ -26,6 +27,7 @@ pub fn frame(client_id: &str, version: i16, request: &impl Request) -> Vec<u8> {
     request_frame(request, version, 1, Some(client_id)).unwrap().into_bytes().to_vec()
 }
 
+/// Sends a request under `client_id`, and discards the response.
 pub fn send(stream: &mut impl Socket, client_id: &str, version: i16, request: &impl Request) {
     stream.tcp().set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(&frame(client_id, version, request)).unwrap();
@@ -34,6 +36,7 @@ pub fn send(stream: &mut impl Socket, client_id: &str, version: i16, request: &i
     stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize]).unwrap();
 }
 
+/// Opens a connection whose ApiVersions request names the software `lib/1.2`.
 pub fn connect(cluster: &Cluster, node: usize, client_id: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.nodes[node].kafka)).unwrap();
     let versions = ApiVersionsRequest {

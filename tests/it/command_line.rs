@@ -60,7 +60,7 @@ fn exit_codes_distinguish_refusals_usage_errors_unknown_names_and_unreachable_cl
     let cluster = Cluster::start(1);
     cluster.rookery(&["topic", "create", "t"], "");
     let [port] = free_ports();
-    let (bootstrap, away) = (cluster.bootstrap(), format!("127.0.0.1:{port}"));
+    let (bootstrap, unreachable) = (cluster.bootstrap(), format!("127.0.0.1:{port}"));
     let http = format!("127.0.0.1:{}", cluster.nodes[0].http);
     let kafka = ["--bootstrap", bootstrap.as_str()];
     let admin = ["--http", http.as_str()];
@@ -78,8 +78,8 @@ fn exit_codes_distinguish_refusals_usage_errors_unknown_names_and_unreachable_cl
         (&["config", "get", "broker", "9"], kafka, 3),
         (&["group", "reset", "g", "t", "--partition", "99", "--to", "latest"], kafka, 3),
         (&["why", "partition", "nothing", "0"], admin, 3),
-        (&["topic", "list"], ["--bootstrap", away.as_str()], 4),
-        (&["health"], ["--http", away.as_str()], 4),
+        (&["topic", "list"], ["--bootstrap", unreachable.as_str()], 4),
+        (&["health"], ["--http", unreachable.as_str()], 4),
     ] {
         let output = rookery(&[args, &place].concat(), "");
         let text = String::from_utf8_lossy(&output.stderr);

@@ -72,6 +72,8 @@ fn compaction_keeps_the_latest_values_frees_the_disk_and_survives_a_crash() {
     wait_for_records(&cluster, "once@0 c@804");
 }
 
+/// The head is the newest part of the log, which the cleaner skips as Kafka's skips the active
+/// segment. The topic `control` shows when the cleaner has run.
 #[test]
 fn the_head_keeps_every_update_across_a_crash_until_segment_bytes_follow() {
     let mut cluster = Cluster::planned(&[Role::Both]);

@@ -1,4 +1,5 @@
-//! A copy of a node or of a cluster stays apart from its original, and a moved one keeps working.
+//! Tests nodes that start from copied data directories. A copy of a node or of a cluster stays
+//! apart from its original, and one that has only moved to new addresses keeps working.
 
 use crate::harness::{BINARY, Cluster, Role, expected, free_ports, metadata, refused, server_args};
 use std::fs;
@@ -9,6 +10,7 @@ use std::process::Command;
 
 const REMEDY: &str = "rookery restore --new-cluster";
 
+/// Starts the nodes, and waits until each has stored its peer address.
 fn launch(cluster: &mut Cluster, nodes: Range<usize>) {
     nodes.clone().for_each(|i| cluster.launch(i));
     for i in nodes {

@@ -1,4 +1,8 @@
 //! Tests `rookery apply` and `rookery export` on real nodes.
+//!
+//! `apply` makes the cluster match a file of resources. A file may name an owner, and `--prune`
+//! removes what that owner declared earlier and no longer does. A dry run exits with 5 if it finds
+//! changes to make.
 
 mod at_start;
 mod holding;

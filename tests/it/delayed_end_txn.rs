@@ -27,6 +27,7 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
     cluster.until("a coordinator exists", || {
         cluster.nodes.iter().all(|node| call(node.kafka, 3, &find).error_code == 0).then_some(())
     });
+    // The third column lists the replicas, and the first replica is the preferred leader.
     let replicas = cluster.describe(TRANSACTION_STATE_TOPIC, "0").remove(2);
     let preferred = replicas.split(',').next().unwrap().parse::<usize>().unwrap() - 1;
     let port = cluster.nodes[preferred].kafka;
@@ -37,6 +38,7 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
         ..Default::default()
     };
     let producer = cluster.until("the producer has an id", || Some(call(port, 4, &init)).filter(|r| r.error_code == 0));
+    // The delayed commit will arrive on this connection, which its client has given up.
     let mut abandoned = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let software = ApiVersionsRequest {
         client_software_name: "test".into(),

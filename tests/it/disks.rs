@@ -1,5 +1,9 @@
 //! Nodes survive disk faults on real file systems: a disk that fills up, one that is already full,
 //! and one that hangs.
+//!
+//! Below a free-space watermark, a node refuses records. Its reserve is a file that it deletes when
+//! the disk is full, so that it can still start and delete data. The tests' ballast is a file that
+//! takes up space until a test drops it.
 
 use crate::harness::{Cluster, Role, call, expected};
 use crate::settings::{TOPIC, alter};
@@ -287,14 +291,14 @@ fn the_metadata_log_keeps_what_it_synced_through_a_full_disk() {
     let mut log = QuorumLog::open(&mut directory, mark).unwrap();
     let append = |index| LogWrite::Append { index, entry: Bytes::from(vec![7; 100_000]) };
     let mut synced = 0;
-    let met = loop {
+    let disk_error = loop {
         match log.write(&[append(synced)], Durability::Synced) {
             Ok(()) => synced += 1,
             Err(error) => break error,
         }
         assert!(synced < 10_000, "never full");
     };
-    assert!(matches!(met, QuorumStorageError::DiskFull(_)), "{met}");
+    assert!(matches!(disk_error, QuorumStorageError::DiskFull(_)), "{disk_error}");
     let after = log.write(&[append(synced)], Durability::Synced);
     assert!(matches!(after, Err(QuorumStorageError::Closed(_))), "never again on this open: {after:?}");
     let synced_commit = log.synced_commit();
@@ -313,7 +317,8 @@ fn a_metadata_log_that_filled_its_disk_reopens_without_a_restart() {
     metadata_changes_fill_the_disk(&[Role::Controller, Role::Broker], &["the metadata log"]);
 }
 
-/// A broker stores a stamp for each change, so either store can be the first to fail.
+/// A broker also writes to its data directory for each metadata change, so either store can be the
+/// first to fail.
 #[test]
 fn a_single_node_recovers_when_metadata_changes_fill_its_disk() {
     metadata_changes_fill_the_disk(&[Role::Both], &["the metadata log", "the data directory"]);

@@ -1,4 +1,8 @@
 //! A rolled-back replica leads, and the complete one returns too late (docs/operate/divergence.md).
+//!
+//! The complete replica then holds: it keeps its diverging records instead of truncating them,
+//! until an operator chooses a side. The losing side writes its records to a file, a saved tail. A
+//! salvage rebuilds a damaged store, and keeps the old one while records may still need it.
 
 use crate::harness::{Cluster, Role, expected, rookery};
 use crate::salvage::{damage_manifest, has_old_store, warnings};

@@ -115,6 +115,7 @@ fn an_open_transaction_commits_after_a_restart_but_is_fenced_after_a_restore() {
     }
     cluster.kill(0);
     cluster.launch_all();
+    // EndTxn up to version 4 is transaction protocol 1, and `commit` uses protocol 2 (KIP-890).
     Producer::resume(&cluster, "v1").end(4, true);
     Producer::resume(&cluster, "v2").commit();
     cluster.until("both commits", || (cluster.consume("t") == ["v1", "v2"]).then_some(()));

@@ -1,4 +1,8 @@
 //! `rookery group pause|resume|skip|reset` on a running group. `tests/clients` has real clients.
+//!
+//! A reset or skip first takes the partitions from the group's members, and removes a member that
+//! does not release them. Then a guard refuses late commits that would undo the change, until the
+//! new owner has read the new offset.
 
 use crate::harness::{Cluster, Role, call};
 use crate::raw_clients::{Producer, join_consumer_group};

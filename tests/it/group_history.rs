@@ -33,6 +33,7 @@ fn await_text(cluster: &Cluster, command: &str, part: &str) -> String {
     })
 }
 
+/// Waits until `rookery_group_NAME` of group `g` and topic `t` has an expected value.
 fn await_gauge(cluster: &Cluster, name: &str, is_expected: impl Fn(f64) -> bool) {
     let series = format!("rookery_group_{name}{{group=\"g\",topic=\"t\"}}");
     cluster.until(&series, || metric(cluster, &series).filter(|value| is_expected(*value)));
@@ -114,7 +115,7 @@ fn a_crash_loop_of_the_consumer_protocol_is_named_even_before_its_first_commit()
 #[test]
 fn retention_is_announced_and_its_loss_outlasts_a_commit_past_the_gap() {
     let cluster = start();
-    // The batch is larger than that, but retention keeps the last one.
+    // The only batch exceeds `retention.bytes`, but retention keeps the last batch.
     run(&cluster, "config set topic t retention.bytes=100 --yes");
     await_text(&cluster, "why group g", "at risk: unread records in t-0 have reached 100% of retention.bytes");
     await_gauge(&cluster, "retention_used_ratio", |used| used > 0.8);

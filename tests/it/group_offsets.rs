@@ -105,6 +105,7 @@ fn only_a_classic_member_is_sent_to_rebalance_by_a_commit_to_a_deleted_partition
         topics.iter().map(|topic| ErrorCode::from_code(topic.partitions[0].error_code).unwrap()).collect::<Vec<_>>()
     };
     let [rebalance, unknown] = [ErrorCode::RebalanceInProgress, ErrorCode::UnknownTopicOrPartition];
+    // The coordinator asks for a rebalance three times, and then reports the real error.
     for expected in [rebalance, rebalance, rebalance, unknown] {
         assert_eq!(errors("g", &member), [ErrorCode::None, expected, expected, expected]);
         send(&cluster, 3, &sync, |r| r.error_code);

@@ -381,6 +381,7 @@ impl Cluster {
     /// detect a rollback to it: the controller would detect one to a copy from before the heartbeat
     /// that reports the directory's first write.
     pub fn snapshot_broker(&self, i: usize, controller: usize) -> PathBuf {
+        // The leader of the quorum lists brokers as observers, with the time of their last request.
         let last_heard = |replicas: &str, node: usize| {
             let quorum = self.get(controller, "/admin/v1/quorum")?;
             let replica = quorum[replicas].as_array()?.iter().find(|replica| replica["node_id"] == node + 1)?;

@@ -20,6 +20,7 @@ fn every_node_has_the_history_of_the_cluster_and_keeps_that_of_a_killed_broker()
                 values(history.pointer(pointer)?).into_iter().find(|value| is_expected(*value))
             });
         };
+        // The group has committed offset 8 of 50.
         wait_for("history", "/cluster/lag", |lag| lag == 42.0);
         wait_for("history", "/cluster/produce_p99_ms", |ms| ms > 0.0);
         wait_for("history/groups", "/groups/0/lag", |lag| lag == 42.0);

@@ -54,6 +54,7 @@ fn a_gzip_body_is_written_only_if_it_is_intact_and_within_the_limit() {
     let cluster = node_with_topic("retention.ms=-1");
     let record = gzip(r#"{"value":{"type":"JSON","data":1}}"#);
     let mut damaged = record.clone();
+    // The CRC in the gzip trailer.
     damaged[record.len() - 8] ^= 1;
     let spaces = gzip(&" ".repeat(1 << 20));
     for (path, body, expected) in [
@@ -98,6 +99,7 @@ fn a_request_that_fails_entirely_gets_an_error_status() {
     refused("~/topics/t/records:batch", r#"{"entries":[{"id":"1"}]}"#, "POLICY_VIOLATION");
 }
 
+/// API v2 is the produce route of Confluent's REST Proxy, `POST /topics/NAME`.
 #[test]
 fn api_v2_writes_in_order_and_reports_each_record() {
     let cluster = node_with_topic("max.message.bytes=100000");

@@ -213,6 +213,7 @@ fn brokers_send_only_the_groups_of_a_page() {
         assert_eq!((&page["total"], &page["groups"][0]["topics"]), (&json!(ids.len()), &json!(["t"])));
     }
 
+    // Rookery's extension of the filter: at most two groups, from `g10` on.
     let request =
         ListGroupsRequest { types_filter: vec!["classic".into(), "rookery.page:2:g10".into()], ..Default::default() };
     for node in &cluster.nodes {
@@ -286,8 +287,9 @@ fn each_partition_of_a_large_list_offsets_request_gets_its_own_result() {
     let first_ms = clock::unix_ms() - 200_000;
     produce(&cluster, 0, Compression::None, 0..1_000, first_ms);
     produce(&cluster, 1, Compression::Lz4, 0..1_000, first_ms - 10);
-    // It decompresses to more than a shared job may.
+    // It decompresses to too much for a background job that serves several partitions.
     produce(&cluster, 2, Compression::Zstd, 0..90_000, first_ms);
+    // Partition, timestamp (-1 is the end, -3 the maximum timestamp), and expected offset.
     let mut cases = vec![(2, first_ms + 89_999, 89_999), (3, first_ms, -1), (0, -1, 1_000), (1, -3, 999)];
     cases.extend((0..600).map(|n| (n as i32 % 2, first_ms + n, n + n % 2 * 10)));
     let partition = |&(partition_index, timestamp, _): &(i32, i64, i64)| ListOffsetsPartition {

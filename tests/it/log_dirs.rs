@@ -85,7 +85,7 @@ fn wait_for_offline(cluster: &Cluster, partitions: usize) {
     cluster.until(&what, || (cluster.view(0)?["partitions"]["offline"] == partitions).then_some(()));
 }
 
-/// Reads `t` from the first node's own logs.
+/// Reassigns `t` to the first node alone, and checks the records in that node's logs.
 fn check_copies(cluster: &Cluster, records: usize) {
     cluster.wait_in_sync(0);
     let entries: Vec<_> =
@@ -141,7 +141,7 @@ fn the_replicas_of_a_failed_disk_are_rebuilt_and_its_old_logs_are_deleted() {
     let Some(disks) = disks() else { return };
     let (mut cluster, paths) = start(3, &disks);
     disks[1].break_down();
-    // Every change of the metadata writes a stamp to each disk.
+    // Every metadata change causes a write to each disk, so the node notices the failure.
     cluster.rookery(&["topic", "create", "later", "--partitions", "2"], "");
     cluster.produce("t", 400..800);
     wait_for_counts(&cluster, "t", [4, 0]);

@@ -1,4 +1,7 @@
 //! Elections after all replicas were down, when one of them returns with an older disk.
+//!
+//! A rolled-back broker is one with such a disk. The ELR is the set of eligible leader replicas
+//! (KIP-966). `restored.json` marks a data directory that `rookery restore` wrote.
 
 use crate::harness::{Cluster, Role, expected};
 

@@ -1,4 +1,6 @@
-//! A restore brings back the records of an aborted transaction, but not its marker.
+//! Tests a restore from a backup that has the records of an aborted transaction, but not its abort
+//! marker. Under transaction protocol 1 the producer's next transaction has the same epoch, so its
+//! commit marker would commit those records too.
 
 use crate::backup::{back_up, restore_args, succeed};
 use crate::harness::{Cluster, Role, call, metadata};

@@ -17,7 +17,7 @@
 //! | `bad_frames` | on Kafka's port: every API with random values, damaged, and with impossible lengths |
 //! | `bad_day` | the five incidents of docs/operate/bad-day.md, with the commands of that page |
 //! | `queues` | `rookery queue`, its HTTP routes, redrive, and the examples of docs/develop/queues.md |
-//! | `quorum` | the first formation, a majority, wiped voters |
+//! | `quorum` | forming a new quorum, a majority, wiped voters |
 //! | `quorum_rebuild` | a voter with a damaged metadata log rebuilds it and keeps its partition data |
 //! | `roles` | brokers and controllers in processes of their own |
 //! | `kafka_requests` | large groups, text that is not UTF-8, misrouted connections, broker loggers |

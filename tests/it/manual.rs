@@ -35,8 +35,8 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 
 /// Runs the `sh` blocks of `page` in one shell. Each must succeed, and lines of their output must
 /// begin with each of `expected`, in that order.
-fn follow(page: &str, expected: &[&str]) {
-    follow_with(page, &[], expected);
+fn run_page(page: &str, expected: &[&str]) {
+    run_page_with(page, &[], expected);
 }
 
 /// The `python` blocks of `text`, each with the file name under which the reader must save it.
@@ -47,7 +47,7 @@ fn programs(text: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-fn follow_with(page: &str, variables: &[(&str, &str)], expected: &[&str]) {
+fn run_page_with(page: &str, variables: &[(&str, &str)], expected: &[&str]) {
     if !Command::new("unshare").args(NAMESPACES).arg("true").status().unwrap().success() {
         return skip("user namespaces");
     }
@@ -87,7 +87,7 @@ fn follow_with(page: &str, variables: &[(&str, &str)], expected: &[&str]) {
 
 #[test]
 fn the_commands_of_the_readme_work() {
-    follow("README.md", &["bootstrap: 127.0.0.1:9092,", "hello"]);
+    run_page("README.md", &["bootstrap: 127.0.0.1:9092,", "hello"]);
 }
 
 #[test]
@@ -105,21 +105,21 @@ fn the_commands_of_getting_started_work() {
         [("PATH", &*path), ("PYTHONPATH", packages.to_str().unwrap()), ("PIP_DISABLE_PIP_VERSION_CHECK", "1")];
 
     let round = ["100 orders acknowledged", "100 orders read"];
-    follow_with("docs/start/getting-started.md", &variables, &[&round[..], &round, &["broker 3"]].concat());
+    run_page_with("docs/start/getting-started.md", &variables, &[&round[..], &round, &["broker 3"]].concat());
 }
 
 #[test]
 fn the_commands_of_the_backup_page_work() {
-    follow("docs/operate/backup.md", &["Verified backups/1", "restored: book", "drill: book"]);
+    run_page("docs/operate/backup.md", &["Verified backups/1", "restored: book", "drill: book"]);
 }
 
 #[test]
 fn the_commands_of_the_schemas_page_work() {
-    follow("docs/develop/schemas.md", &[r#"{"item":"book"}"#]);
+    run_page("docs/develop/schemas.md", &[r#"{"item":"book"}"#]);
 }
 
 #[test]
 fn the_commands_of_the_tiering_pages_work() {
-    follow("docs/operate/tiering.md", &["bucket: file://"]);
-    follow("docs/operate/bucket-restore.md", &["undeleted: book", "restored: book", "drill: book"]);
+    run_page("docs/operate/tiering.md", &["bucket: file://"]);
+    run_page("docs/operate/bucket-restore.md", &["undeleted: book", "restored: book", "drill: book"]);
 }

@@ -153,6 +153,7 @@ fn the_threads_of_a_node_share_two_arenas_per_core() {
     let cluster = node_with_the_least_budget();
     cluster.rookery(&["topic", "create", "t", "--partitions", "1", "--replication-factor", "1"], "");
     cluster.rookery(&["produce", "t"], "a record\n");
+    // An arena is one of glibc's independent allocation pools.
     let cores = std::thread::available_parallelism().unwrap().get();
     // The main arena has no such heap.
     let arenas = 1 + cluster.allocator_heaps(0);
@@ -258,6 +259,8 @@ fn node_with_large_offsets() -> (Cluster, u16) {
     (cluster, port)
 }
 
+/// An OffsetFetch request that names the group `g` `groups` times. With `partitions`, each entry
+/// names the topic `t` twice; without, it asks for all offsets.
 fn offsets_of(groups: usize, partitions: Option<Vec<i32>>) -> OffsetFetchRequest {
     let of_topic =
         |partition_indexes| OffsetFetchRequestTopics { name: "t".into(), partition_indexes, ..Default::default() };

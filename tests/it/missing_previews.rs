@@ -1,4 +1,6 @@
 //! The safeguards of `apply` and of a mirror's failover when the node gives no preview.
+//!
+//! A preview is the node's report of what a change would lose. A proxy hides that route.
 
 use crate::harness::{Cluster, Role, expected, rookery};
 use crate::mirroring::{assert_contains, both_streams, mirror, pair, run};

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 const CONTROLLERS: [usize; 3] = [0, 1, 2];
 const BROKERS: [usize; 3] = [3, 4, 5];
-/// Longer than several leases and session timeouts.
-const LONG: Duration = Duration::from_secs(15);
+/// How long the brokers must serve without a controller: several leases and session timeouts.
+const OUTAGE: Duration = Duration::from_secs(15);
 
 fn create_topic(cluster: &Cluster, i: usize, name: &str) -> &'static str {
     let topic = CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 3, ..Default::default() };
@@ -42,6 +42,7 @@ fn coordinator(cluster: &Cluster) -> usize {
     })
 }
 
+/// The ids of all brokers that have been fenced so far.
 fn fenced(cluster: &Cluster) -> BTreeSet<i64> {
     let page = cluster.get(CONTROLLERS[0], "/admin/v1/events?kind=broker_fenced").unwrap();
     page["events"].as_array().unwrap().iter().map(|event| event["broker"]["id"].as_i64().unwrap()).collect()
@@ -89,7 +90,7 @@ fn brokers_keep_serving_without_a_quorum_until_a_broker_also_fails() {
         assert_eq!(response.error_code, ErrorCode::None.code(), "an idempotent producer begins at node {}", i + 1);
     }
     let (began, mut written) = (Instant::now(), 0);
-    while began.elapsed() < LONG {
+    while began.elapsed() < OUTAGE {
         cluster.produce("t", written..written + 10);
         written += 10;
         assert_eq!(cluster.consume("t"), expected(written));

@@ -100,9 +100,9 @@ fn another_node_explains_why_a_partition_whose_only_replica_was_killed_has_no_le
     // The suspicion that preceded the fencing is an event too. The controller that fenced the
     // broker counts both in its metrics.
     let fence = all.iter().find(|event| event["kind"] == "broker_fenced" && event["broker"]["id"] == id).unwrap();
-    let seen = ["connection_closed", "silent", "suspected_by_gossip"];
+    let suspicion_kinds = ["connection_closed", "silent", "suspected_by_gossip"];
     let suspicion = all.iter().find(|event| {
-        seen.iter().any(|kind| event["kind"] == *kind)
+        suspicion_kinds.iter().any(|kind| event["kind"] == *kind)
             && event["broker"]["id"] == id
             && event["number"].as_u64() < fence["number"].as_u64()
     });
@@ -198,12 +198,12 @@ fn group_lag_is_known_without_a_replica_on_the_coordinator() {
 fn the_quorum_leader_reports_the_lag_of_a_stopped_voter() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.until("a controller", || cluster.controller(0));
-    let away = (leader + 1) % 3;
-    cluster.kill(away);
-    let series = format!("rookery_quorum_voter_lag_entries{{node=\"{}\"}}", away + 1);
+    let stopped_voter = (leader + 1) % 3;
+    cluster.kill(stopped_voter);
+    let series = format!("rookery_quorum_voter_lag_entries{{node=\"{}\"}}", stopped_voter + 1);
     // Fencing the stopped broker appends an entry that it lacks.
     cluster.until("it lacks entries", || value(&cluster.metrics(leader), &series).filter(|lag| *lag > 0.0));
-    cluster.launch(away);
-    cluster.wait_ready(away);
+    cluster.launch(stopped_voter);
+    cluster.wait_ready(stopped_voter);
     cluster.until("it has them all", || value(&cluster.metrics(leader), &series).filter(|lag| *lag == 0.0));
 }

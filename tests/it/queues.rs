@@ -1,4 +1,8 @@
 //! Queues without a Kafka client: `rookery queue`, the HTTP routes, and the examples of the manual.
+//!
+//! A queue is a share group (KIP-932) with a topic and, by default, the dead-letter topic
+//! `dlq.NAME`. A receipt identifies one delivery of a record, and a redrive delivers dead-lettered
+//! records again.
 
 mod lifecycle;
 mod redrive;
@@ -179,9 +183,9 @@ fn bad_input_is_refused_with_its_cause_and_changes_nothing() {
     queues.run("queue create q");
     queues.run("queue send q a b");
     queues.run("group reset classic q --to 0");
-    let held = queues.take("q", 1);
-    let good = json!({ "receipt": held[0]["receipt"] });
-    let with = |action: &str, field: &str, value: Value| json!({ "acknowledgements": [{ "receipt": held[0]["receipt"], "action": action, field: value }] });
+    let locked = queues.take("q", 1);
+    let good = json!({ "receipt": locked[0]["receipt"] });
+    let with = |action: &str, field: &str, value: Value| json!({ "acknowledgements": [{ "receipt": locked[0]["receipt"], "action": action, field: value }] });
     for (path, body, status, part) in [
         ("q/receive", json!({ "max_records": 0 }), 400, "max_records"),
         ("q/receive", json!({ "wait_ms": 20_001 }), 400, "wait_ms"),
@@ -224,7 +228,7 @@ fn bad_input_is_refused_with_its_cause_and_changes_nothing() {
     queues.fails("queue send typo a", 3, "no queue `typo`");
     queues.fails("queue inspect typo", 3, "no share group `typo`");
     assert_eq!(queues.run("topic list"), topics);
-    assert_eq!(queues.acknowledge("q", &held, "accept").0, 200);
+    assert_eq!(queues.acknowledge("q", &locked, "accept").0, 200);
     assert_eq!(queues.take("q", 1)[0]["delivery_count"], 1);
     assert_eq!(queues.lag("q"), 1);
 }

@@ -1,5 +1,8 @@
 //! The metadata quorum on real processes: how it forms, what it needs, and how a wiped voter
 //! rejoins.
+//!
+//! Formation is the first start, which creates the cluster. A wiped voter heals when the controller
+//! replaces its old identity (node id and directory id) with its new one.
 
 mod repeated_add;
 mod rollbacks;
@@ -109,28 +112,28 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     // With the controller down, one voter is left. The wiped node does not count towards a
     // majority.
     let controller = cluster.until("the two voters have a controller", || cluster.controller(0));
-    let left = 1 - controller;
+    let survivor = 1 - controller;
     cluster.kill(controller);
-    let term = |cluster: &Cluster| cluster.view(left).unwrap()["quorum"]["term"].clone();
+    let term = |cluster: &Cluster| cluster.view(survivor).unwrap()["quorum"]["term"].clone();
     let before = term(&cluster);
-    cluster.wait_for_reason(left, "no controller answers");
+    cluster.wait_for_reason(survivor, "no controller answers");
     assert_eq!(
-        (term(&cluster), cluster.controller(left)),
+        (term(&cluster), cluster.controller(survivor)),
         (before, None),
         "no election took place, and the dead controller is not reported"
     );
-    let quorum = cluster.view(left).unwrap()["quorum"].clone();
+    let quorum = cluster.view(survivor).unwrap()["quorum"].clone();
     assert_eq!(quorum["has_majority"], false, "{quorum}");
     assert_eq!(states(&quorum)[controller], "unreachable", "{quorum}");
     cluster.launch(controller);
     cluster.wait_ready(controller);
-    cluster.wait_ready(left);
+    cluster.wait_ready(survivor);
 
-    let replaced = cluster.add_voter(wiped, left);
+    let replaced = cluster.add_voter(wiped, survivor);
     let printed = String::from_utf8_lossy(&replaced.stdout).into_owned();
     assert!(replaced.status.success() && printed.contains("node 3 is a voter"), "{replaced:?}\n{}", cluster.tails());
     // Adding it again, through the controller or another node, reports that there is nothing to do.
-    for via in [left, controller] {
+    for via in [survivor, controller] {
         let again = cluster.add_voter(wiped, via);
         let printed = String::from_utf8_lossy(&again.stdout).into_owned();
         assert!(again.status.success() && printed.contains("nothing to do"), "{again:?}\n{}", cluster.tails());
@@ -154,7 +157,7 @@ fn a_wiped_voter_on_another_address_has_no_vote_until_it_is_added() {
     cluster.wait_in_sync(wiped);
     assert_storage_is_reported(&cluster, wiped);
     elect_preferred_leaders(&cluster, wiped);
-    cluster.kill(left);
+    cluster.kill(survivor);
     cluster.produce("t", 4000..5000);
     assert_eq!(cluster.consume("t"), expected(5000));
 }

@@ -132,7 +132,7 @@ fn a_rebuilt_voter_keeps_unreplicated_partitions_and_votes_again() {
     // The majority needs its vote.
     let other = (damaged + 1) % 3;
     cluster.kill(other);
-    // Until then the controller may place a replica on it.
+    // Until the killed broker is fenced, the controller may place a replica on it.
     cluster.until("it is fenced", || (cluster.view(damaged)?["brokers"][other]["fenced"] == true).then_some(()));
     cluster.rookery(&["topic", "create", "after", "--replication-factor", "2"], "");
     cluster.produce("after", 0..10);

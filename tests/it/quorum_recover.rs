@@ -1,4 +1,8 @@
 //! `rookery quorum recover`: a minority of the voters continues the cluster.
+//!
+//! The command runs offline on the survivor's data directory, and with `--join` on those of the
+//! other nodes. Partition logs that the recovered metadata lacks (unknown logs) are kept: `--adopt`
+//! makes them a topic again, and `--finish` ends the recovery and deletes the rest.
 
 use crate::harness::{BINARY, Cluster, Role, expected, refused, rookery, server_args};
 use serde_json::{Value, json};
@@ -16,16 +20,18 @@ fn outcome(output: Output) -> Result<Value, String> {
     }
 }
 
+/// Runs the command on a stopped node's data directory.
 pub fn recover(data: &Path, more: &[&str]) -> Result<Value, String> {
     let command = ["quorum", "recover", "--yes", "--output", "json", "--data-dir", data.to_str().unwrap()];
     outcome(rookery(&[&command, more].concat(), ""))
 }
 
+/// Runs the command through the admin API of the running node `i`.
 fn online(cluster: &Cluster, i: usize, more: &[&str]) -> Result<Value, String> {
     outcome(cluster.quorum(&[&["recover", "--yes", "--output", "json"], more].concat(), i))
 }
 
-/// The checksum of every file but the reserve, which is large.
+/// The checksum of every file but the reserve, a large file that only sets disk space aside.
 fn files(path: &Path) -> BTreeMap<PathBuf, u32> {
     if path.is_dir() {
         return fs::read_dir(path).unwrap().flat_map(|entry| files(&entry.unwrap().path())).collect();
@@ -57,6 +63,7 @@ pub fn replace_with_copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
+/// The remedy that a health check of node `i` suggests.
 fn repair(cluster: &Cluster, i: usize, check: &str) -> Option<String> {
     let health = cluster.get(i, "/admin/v1/health")?;
     let check = health["checks"].as_array()?.iter().find(|found| found["name"] == check)?;
@@ -426,6 +433,7 @@ fn an_interrupted_recovery_is_completed_by_running_it_again() {
         cluster.kill(0);
         let old_logs = recover(&data, &[]).unwrap()["old_logs"].clone();
         let old = PathBuf::from(old_logs.as_array().unwrap().last().unwrap().as_str().unwrap());
+        // Undoing the last steps of a complete run gives the state after a crash before them.
         let undo: [&dyn Fn() -> std::io::Result<()>; 5] = [
             &|| fs::rename(data.join("quorum"), &staged),
             &|| fs::copy(old.join("directory.json"), data.join("directory.json")).map(drop),

@@ -83,6 +83,7 @@ impl<'a> Producer<'a> {
         ProduceRequest { transactional_id: Some(self.name.into()), acks: -1, timeout_ms: 30_000, topic_data }
     }
 
+    /// Commits a group's offset in the open transaction.
     pub fn send_offset(&mut self, group: &str, topic: &str, committed_offset: i64) -> &mut Self {
         find_coordinator(self.cluster, GROUP_KEY, group);
         let request = self.offset_request(group, topic, committed_offset);

@@ -57,10 +57,12 @@ fn run(arguments: &str, reply: Option<&str>, script: &[(Call, Option<Value>)]) -
     (code, printed)
 }
 
+/// A move that adds a replica on broker 2.
 fn raising(topic: &str) -> Option<Value> {
     Some(json!({ "topic": topic, "partition": 0, "to": [1, 2], "adding": [2], "in_sync": [], "removing": [] }))
 }
 
+/// A move that removes the replica on `broker`.
 fn removing(broker: i32) -> Option<Value> {
     Some(json!({ "topic": "t", "partition": 0, "to": [1], "adding": [], "in_sync": [], "removing": [broker] }))
 }

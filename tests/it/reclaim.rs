@@ -1,4 +1,7 @@
 //! The space of deleted records comes back on a full disk, and never at the cost of a backup.
+//!
+//! Partitions share the store's segment files. A reclaim pass frees the space of deleted records,
+//! and may relocate the live records of a segment to do so.
 
 use crate::harness::{Cluster, Role};
 use crate::small_disk::SmallDisk;

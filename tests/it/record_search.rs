@@ -108,6 +108,7 @@ fn a_cursor_survives_new_records_deletions_and_a_lost_leader() {
     assert_eq!(read_all(&cluster, &api, json!({ "order": "OLDEST", "cursor": second["cursor"] })), [3, 5, 7]);
 }
 
+/// A tail is a search in the order `TAIL`, which waits for new records.
 #[test]
 fn tails_are_capped_and_follow_new_partitions_but_not_a_new_topic() {
     const TAILS_MAX: usize = 32;

@@ -68,9 +68,9 @@ fn a_locked_damaged_or_foreign_directory_is_refused() {
     let start = |id: usize, data: &Path, ports: [u16; 3]| server_args(id, Role::Both, data, ports, &voters);
     let data = cluster.data_dir(0);
     // A second process is refused while the node runs.
-    let other_ports = free_ports();
-    let sole_voter = format!("1@127.0.0.1:{}", other_ports[1]);
-    assert_refused(&server_args(1, Role::Both, &data, other_ports, &sole_voter), "is in use by another process", 1);
+    let second_ports = free_ports();
+    let sole_voter = format!("1@127.0.0.1:{}", second_ports[1]);
+    assert_refused(&server_args(1, Role::Both, &data, second_ports, &sole_voter), "is in use by another process", 1);
     assert_eq!(cluster.consume("t"), expected(100));
     assert!(cluster.terminate(0).success());
 

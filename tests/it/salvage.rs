@@ -47,6 +47,7 @@ fn zero_sector(path: &PathBuf, at: usize) {
     fs::write(path, bytes).unwrap();
 }
 
+/// Damages the RocksDB manifest of the index, so that the store cannot open.
 pub fn damage_manifest(cluster: &Cluster, i: usize) {
     zero_sector(&files(cluster, i, "MANIFEST")[0], 0);
 }
@@ -59,7 +60,7 @@ pub fn warnings(cluster: &Cluster, i: usize) -> String {
     cluster.get(i, "/health/ready").map_or_else(String::new, |health| health["warnings"].to_string())
 }
 
-/// Accepts the losses of node 1, and returns the report.
+/// Runs `rookery salvage --yes` on node 1, which accepts its losses, and returns the report.
 pub fn accept_losses(cluster: &Cluster) -> Value {
     let data_dir = cluster.data_dir(0);
     let output = rookery(&["salvage", "--yes", "--output", "json", "--data-dir", data_dir.to_str().unwrap()], "");
@@ -94,21 +95,22 @@ fn three_replicas_need_no_operator() {
     cluster.rookery(&["topic", "create", "t", "--partitions", "3", "--replication-factor", "3"], "");
     for seed in rookery_testing::seeds(3, 20) {
         let random = &mut StdRng::seed_from_u64(seed);
-        let bad = seed as usize % 3;
+        let damaged_node = seed as usize % 3;
         write(&cluster, "t", 20);
-        cluster.wait_in_sync(bad);
+        cluster.wait_in_sync(damaged_node);
         let written = cluster.consume("t");
         if seed < 3 || random.random_bool(0.5) {
-            assert!(cluster.terminate(bad).success());
+            assert!(cluster.terminate(damaged_node).success());
         } else {
-            cluster.kill(bad);
+            cluster.kill(damaged_node);
         }
         if let Some(part) = ["MANIFEST", ".sst", "CURRENT"].get(seed as usize) {
-            let path = files(&cluster, bad, part).pop().unwrap();
+            let path = files(&cluster, damaged_node, part).pop().unwrap();
             fs::write(&path, vec![0; path.metadata().unwrap().len() as usize]).unwrap();
         } else {
-            let all =
-                [".sst", ".journal", ".moved", "MANIFEST", "catalog"].map(|part| files(&cluster, bad, part)).concat();
+            let all = [".sst", ".journal", ".moved", "MANIFEST", "catalog"]
+                .map(|part| files(&cluster, damaged_node, part))
+                .concat();
             let path = &all[random.random_range(0..all.len())];
             let mut bytes = fs::read(path).unwrap();
             let at = random.random_range(0..=bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0));
@@ -120,13 +122,13 @@ fn three_replicas_need_no_operator() {
                 zero_sector(path, at);
             }
         }
-        heal(&mut cluster, bad);
-        let leads = |partition: usize| cluster.leader("t", &partition.to_string()) == bad;
+        heal(&mut cluster, damaged_node);
+        let leads = |partition: usize| cluster.leader("t", &partition.to_string()) == damaged_node;
         cluster.until("it leads again", || (0..PARTITIONS).any(leads).then_some(()));
         assert!(cluster.consume("t") == written, "seed {seed}");
-        let log = fs::read_to_string(cluster.log(bad)).unwrap();
-        cluster.until("it is noted", || cluster.data_dir(bad).join("log.replicated").exists().then_some(()));
-        assert!(seed >= 3 || log.contains("deleted an old store"), "{}", cluster.tail(bad));
+        let log = fs::read_to_string(cluster.log(damaged_node)).unwrap();
+        cluster.until("it is noted", || cluster.data_dir(damaged_node).join("log.replicated").exists().then_some(()));
+        assert!(seed >= 3 || log.contains("deleted an old store"), "{}", cluster.tail(damaged_node));
     }
 }
 

@@ -35,7 +35,7 @@ fn committed(cluster: &Cluster, i: usize) -> Option<i64> {
 }
 
 /// Whether node `i` sees these numbers of replicas in every partition of the topic.
-fn has(cluster: &Cluster, i: usize, topic: &str, replicas: usize, in_sync: usize) -> bool {
+fn has_replicas(cluster: &Cluster, i: usize, topic: &str, replicas: usize, in_sync: usize) -> bool {
     let topics = metadata(cluster.nodes[i].kafka).topics;
     topics.iter().find(|found| found.name.as_deref() == Some(topic)).is_some_and(|found| {
         found.partitions.iter().all(|p| p.replica_nodes.len() == replicas && p.isr_nodes.len() == in_sync)
@@ -44,7 +44,7 @@ fn has(cluster: &Cluster, i: usize, topic: &str, replicas: usize, in_sync: usize
 
 fn wait_for(cluster: &Cluster, i: usize, topic: &str, replicas: usize, in_sync: usize) {
     let what = format!("{topic} has {replicas} replicas, {in_sync} of them in sync");
-    cluster.until(&what, || has(cluster, i, topic, replicas, in_sync).then_some(()));
+    cluster.until(&what, || has_replicas(cluster, i, topic, replicas, in_sync).then_some(()));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn one_node_becomes_three_that_keep_records_and_offsets_without_the_first() {
     cluster.until("the offsets topic grows while offsets are committed", || {
         offset += 1;
         commit(&cluster, &[0], offset);
-        has(&cluster, 0, GROUP_METADATA_TOPIC, 3, 3).then_some(())
+        has_replicas(&cluster, 0, GROUP_METADATA_TOPIC, 3, 3).then_some(())
     });
     (1..3).for_each(|i| cluster.wait_ready(i));
     cluster.admin_ok(&["quorum", "add", "2"]);
@@ -83,6 +83,8 @@ fn one_node_becomes_three_that_keep_records_and_offsets_without_the_first() {
     commit(&cluster, &[1, 2], offset + 1);
 }
 
+/// A capped topic got fewer replicas than the default, because brokers were missing. It gains them
+/// when brokers join.
 #[test]
 fn a_capped_topic_grows_at_the_balancers_rate() {
     let mut cluster = first_node(&[]);
@@ -96,7 +98,7 @@ fn a_capped_topic_grows_at_the_balancers_rate() {
     cluster.rookery(&["produce", "t"], &format!("{}\n", "x".repeat(100_000)).repeat(400));
     cluster.admin_ok(&["reassign", "replication-factor", "3", "--topic", "t", "--no-wait"]);
     wait_for(&cluster, 0, "t", 3, 3);
-    assert!(has(&cluster, 0, "capped", 3, 1));
+    assert!(has_replicas(&cluster, 0, "capped", 3, 1));
     cluster.produce("capped", 0..1);
 
     cluster.rookery(&["config", "unset", "broker", "all", "balancer.bytes.per.second"], "");
@@ -142,7 +144,7 @@ fn a_disk_with_producers_receives_a_move_in_small_commits() {
         if polls % 8 == 0 {
             cluster.produce_once(1, "busy", 0);
         }
-        has(&cluster, 0, "moved", 2, 2).then_some(())
+        has_replicas(&cluster, 0, "moved", 2, 2).then_some(())
     });
     // Steps of 256 KiB take 50 commits, and steps of 1 MiB take 12.
     assert!(commits() - before >= 36.0, "{} commits", commits() - before);

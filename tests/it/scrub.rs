@@ -1,5 +1,5 @@
-//! Bytes are corrupted on a node's disk. A scrub finds them, and the node repairs them from another
-//! replica.
+//! Bytes are corrupted on a node's disk. A scrub, which verifies all stored data, finds them, and
+//! the node repairs them from another replica.
 
 use crate::harness::Cluster;
 use serde_json::Value;
@@ -68,21 +68,22 @@ fn a_flipped_bit_is_repaired_from_the_leader_and_on_the_leader_from_a_follower()
     let leader = cluster.leader("t", "0");
     cluster.rookery(&["produce", "t"], &(lines().join("\n") + "\n"));
     cluster.wait_in_sync(0);
-    for bad in [(leader + 1) % 3, leader] {
-        assert!(cluster.terminate(bad).success());
-        flip(&cluster, bad);
-        cluster.launch(bad);
-        cluster.wait_ready(bad);
-        cluster.wait_in_sync((bad + 1) % 3);
+    for damaged_node in [(leader + 1) % 3, leader] {
+        assert!(cluster.terminate(damaged_node).success());
+        flip(&cluster, damaged_node);
+        cluster.launch(damaged_node);
+        cluster.wait_ready(damaged_node);
+        cluster.wait_in_sync((damaged_node + 1) % 3);
         cluster.until("the preferred leader leads", || (cluster.leader("t", "0") == leader).then_some(()));
-        let status = scrub(&cluster, bad);
-        assert_eq!(status["damaged"], 1, "{status}\n{}", cluster.tail(bad));
+        let status = scrub(&cluster, damaged_node);
+        assert_eq!(status["damaged"], 1, "{status}\n{}", cluster.tail(damaged_node));
         cluster.until("the batch is repaired", || {
-            let is_repaired = metric(&cluster, bad, "rookery_storage_damage_mended_total") == Some(1.0);
-            (is_repaired && metric(&cluster, bad, "rookery_storage_damaged_batches") == Some(0.0)).then_some(())
+            let is_repaired = metric(&cluster, damaged_node, "rookery_storage_damage_mended_total") == Some(1.0);
+            (is_repaired && metric(&cluster, damaged_node, "rookery_storage_damaged_batches") == Some(0.0))
+                .then_some(())
         });
-        cluster.wait_ready(bad);
-        let status = scrub(&cluster, bad);
+        cluster.wait_ready(damaged_node);
+        let status = scrub(&cluster, damaged_node);
         assert_eq!(status["damaged"], 0, "{status}");
         assert_eq!(cluster.consume("t"), lines());
     }
@@ -131,28 +132,30 @@ fn a_damaged_table_costs_no_more_than_the_replicas_that_lie_in_it() {
     cluster.wait_in_sync(0);
     let written = cluster.consume("t").len();
     assert!(written >= SMALL);
-    for bad in [(leader + 1) % 3, leader] {
-        assert!(cluster.terminate(bad).success());
-        damage_table(&cluster, bad);
-        cluster.launch(bad);
-        cluster.wait_ready(bad);
+    for damaged_node in [(leader + 1) % 3, leader] {
+        assert!(cluster.terminate(damaged_node).success());
+        damage_table(&cluster, damaged_node);
+        cluster.launch(damaged_node);
+        cluster.wait_ready(damaged_node);
         cluster.until("the scrub ends", || {
-            cluster.post(bad, "/admin/v1/scrub");
-            cluster.get(bad, "/admin/v1/scrub").filter(|status| status["last"].is_object())
+            cluster.post(damaged_node, "/admin/v1/scrub");
+            cluster.get(damaged_node, "/admin/v1/scrub").filter(|status| status["last"].is_object())
         });
         cluster.until("the replica is repaired or copied again", || {
-            let is_done = |name| metric(&cluster, bad, name).unwrap_or_default() == 0.0;
+            let is_done = |name| metric(&cluster, damaged_node, name).unwrap_or_default() == 0.0;
             let is_repaired = is_done("rookery_storage_damaged_batches") && is_done("rookery_replica_given_up");
             let counters = ["rookery_storage_damage_mended_total", "rookery_replica_copied_anew_total"];
-            let has_acted = counters.iter().any(|name| metric(&cluster, bad, name).unwrap_or_default() > 0.0);
-            (is_repaired && has_acted && cluster.not_ready(bad).is_none()).then_some(())
+            let has_acted = counters.iter().any(|name| metric(&cluster, damaged_node, name).unwrap_or_default() > 0.0);
+            (is_repaired && has_acted && cluster.not_ready(damaged_node).is_none()).then_some(())
         });
-        cluster.wait_in_sync((bad + 1) % 3);
-        let status = scrub(&cluster, bad);
+        cluster.wait_in_sync((damaged_node + 1) % 3);
+        let status = scrub(&cluster, damaged_node);
         assert_eq!((&status["damaged"], &status["logs_unread"]), (&0.into(), &0.into()), "{status}");
         assert_eq!(cluster.consume("t").len(), written);
-        cluster.until("the table is dropped", || (!cluster.data_dir(bad).join("log.damaged").exists()).then_some(()));
-        assert!(!warnings(&cluster, bad).contains("damaged table"), "{}", warnings(&cluster, bad));
+        cluster.until("the table is dropped", || {
+            (!cluster.data_dir(damaged_node).join("log.damaged").exists()).then_some(())
+        });
+        assert!(!warnings(&cluster, damaged_node).contains("damaged table"), "{}", warnings(&cluster, damaged_node));
         cluster.until("the preferred leader leads", || (cluster.leader("t", "0") == leader).then_some(()));
     }
     assert_eq!(cluster.consume("t").len(), written);

@@ -294,6 +294,7 @@ fn a_plaintext_cluster_is_secured_and_its_secret_rotated_under_load() {
 
     let stale = cluster.security_file("stale.secret");
     fs::copy(cluster.security_file("cluster.secret"), &stale).unwrap();
+    // A rotation adds a new key, makes it the one that nodes send with, and removes the old one.
     for (step, reloads) in ["add", "promote", "retire"].into_iter().zip(1..) {
         cluster.security(&["secret", step], "cluster.secret", &[]);
         for i in 0..3 {

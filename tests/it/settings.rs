@@ -12,12 +12,13 @@ use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
+// Kafka's `ConfigResource.Type`.
 pub const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 // Kafka's `ConfigSource`.
-const OF_TOPIC: i8 = 1;
-const OF_CLUSTER: i8 = 3;
-const OF_SETTINGS: i8 = 4;
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
+const STATIC_BROKER_CONFIG: i8 = 4;
 const DEFAULT: i8 = 5;
 
 /// Sets one config. Returns the error code and the error message.
@@ -79,23 +80,24 @@ fn settings_of_a_node_are_the_defaults_of_its_topics() {
     cluster.rookery(&["topic", "create", "t"], "");
     let port = cluster.nodes[0].kafka;
     assert_eq!(described(port, (BROKER, "1"), "max.connections"), ("1652".into(), DEFAULT), "by its budget");
-    assert_eq!(described(port, (BROKER, "1"), "memory.budget"), ("134217728".into(), OF_SETTINGS));
-    assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("3000".into(), OF_SETTINGS));
-    assert_eq!(described(port, (TOPIC, "t"), "retention.ms"), ("3600000".into(), OF_SETTINGS));
-    assert_eq!(described(port, (TOPIC, "t"), "min.insync.replicas"), ("1".into(), OF_CLUSTER));
+    assert_eq!(described(port, (BROKER, "1"), "memory.budget"), ("134217728".into(), STATIC_BROKER_CONFIG));
+    assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("3000".into(), STATIC_BROKER_CONFIG));
+    assert_eq!(described(port, (TOPIC, "t"), "retention.ms"), ("3600000".into(), STATIC_BROKER_CONFIG));
+    assert_eq!(described(port, (TOPIC, "t"), "min.insync.replicas"), ("1".into(), DYNAMIC_DEFAULT_BROKER_CONFIG));
     assert_eq!(described(port, (TOPIC, "t"), "segment.bytes"), ("1073741824".into(), DEFAULT));
-    assert_eq!(described(port, (BROKER, "1"), "message.max.bytes"), ("3000".into(), OF_SETTINGS));
-    assert_eq!(described(port, (BROKER, "1"), "min.insync.replicas"), ("1".into(), OF_CLUSTER));
+    assert_eq!(described(port, (BROKER, "1"), "message.max.bytes"), ("3000".into(), STATIC_BROKER_CONFIG));
+    assert_eq!(described(port, (BROKER, "1"), "min.insync.replicas"), ("1".into(), DYNAMIC_DEFAULT_BROKER_CONFIG));
 
     let large = format!("{}\n", "x".repeat(5000));
     let produce = |cluster: &Cluster| cluster.rookery_fallible(&["produce", "t"], &large);
     let refused = produce(&cluster);
     assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("MESSAGE_TOO_LARGE"));
     assert_eq!(alter(port, (TOPIC, "t"), "max.message.bytes", "6000"), (0, None));
-    assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("6000".into(), OF_TOPIC));
+    assert_eq!(described(port, (TOPIC, "t"), "max.message.bytes"), ("6000".into(), DYNAMIC_TOPIC_CONFIG));
     assert!(produce(&cluster).status.success(), "without a restart");
 
     let (code, why) = alter(port, (TOPIC, "t"), "max.message.bytes", "many");
+    // Error 40 is INVALID_CONFIG, and 3 is UNKNOWN_TOPIC_OR_PARTITION.
     assert!(code == 40 && why.as_ref().is_some_and(|w| w.contains("max.message.bytes")), "{code}: {why:?}");
     assert_eq!(alter(port, (TOPIC, "not-there"), "retention.ms", "1").0, 3);
     assert_eq!(alter(port, (BROKER, "1"), "min.insync.replicas", "1").0, 40, "the cluster decides");
@@ -131,6 +133,7 @@ fn a_restart_applies_safer_durability_settings_and_refuses_another_cleanup_polic
     assert!(String::from_utf8_lossy(&created.stderr).contains("factor of 3 cannot be reached"), "{created:?}");
 }
 
+/// The store keeps logs with similar retention together, in a log class.
 #[test]
 fn a_topic_stays_readable_without_a_gap_when_retention_changes_its_log_class() {
     let mut cluster = Cluster::start(1);
@@ -147,6 +150,7 @@ fn a_topic_stays_readable_without_a_gap_when_retention_changes_its_log_class() {
     assert_eq!(cluster.consume("t"), expected(400));
 }
 
+/// Formation is the first start of a cluster.
 #[test]
 fn min_insync_replicas_is_set_at_formation_and_changes_only_cluster_wide() {
     let mut cluster = Cluster::planned(&[Role::Both; 3]).with_real_defaults();
@@ -167,5 +171,8 @@ fn min_insync_replicas_is_set_at_formation_and_changes_only_cluster_wide() {
     cluster.wait_ready(2);
     let log = std::fs::read_to_string(cluster.log(2)).unwrap();
     assert!(log.contains("min.insync.replicas = 1 in the settings of node 3 has no effect"), "{log}");
-    assert_eq!(described(cluster.nodes[2].kafka, (TOPIC, "t"), "min.insync.replicas"), ("2".into(), OF_CLUSTER));
+    assert_eq!(
+        described(cluster.nodes[2].kafka, (TOPIC, "t"), "min.insync.replicas"),
+        ("2".into(), DYNAMIC_DEFAULT_BROKER_CONFIG)
+    );
 }

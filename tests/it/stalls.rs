@@ -1,4 +1,7 @@
 //! Work that keeps failing is shown on every node, and a node without current metadata says so.
+//!
+//! A stall is such work, for example a replica that cannot copy a batch. The commands `health`,
+//! `why` and `reassign` report it with its cause.
 
 use crate::harness::{BINARY, Cluster, Role, metadata, rookery};
 use crate::health::expect;

@@ -1,4 +1,8 @@
 //! `group.state.max.bytes` and `producer.state.max.bytes` on real nodes.
+//!
+//! They limit the memory of group state and of producer state. A holder is the application, as far
+//! as its names reveal it, to which state is attributed. A reserve above the limit serves producers
+//! that are already known.
 
 use crate::harness::{Cluster, Role, call};
 use rookery_base::clock;

@@ -1,5 +1,8 @@
 //! Finalizing an upgrade, starting from a data directory of the first release.
 //! `make test-upgrade` covers clusters in which the previous release's binary is running.
+//!
+//! Finalizing raises `metadata.version` and the other feature levels, which enables new features
+//! and rules out a rollback.
 
 use crate::harness::{Cluster, Role, agent, call, expected, rookery};
 use crate::http::Api;

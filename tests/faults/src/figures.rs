@@ -168,25 +168,25 @@ fn cell(sorted: &[f64], unit: Unit) -> String {
 fn judge(goal: &Goal, all: &[Figure], of: &Figure) -> (Vec<String>, bool) {
     let found = values(all, &of.case, &of.broker, &of.figure);
     let (mut comparisons, mut met) = (Vec::new(), true);
-    let mut hold = |what: String, is: Option<f64>, bound: f64| {
+    let mut compare = |what: String, is: Option<f64>, bound: f64| {
         let holds = is.is_some_and(|is| is <= bound);
         met &= holds;
         let is = is.map_or("nothing".to_owned(), |is| number(is, of.unit));
         comparisons.push(format!("{what} {is} {} {}", if holds { "≤" } else { ">" }, number(bound, of.unit)));
     };
     if let Some(bound) = goal.p50 {
-        hold("p50".to_owned(), percentile(&found, 50), bound);
+        compare("p50".to_owned(), percentile(&found, 50), bound);
     }
     if let Some(bound) = goal.p99 {
-        hold("p99".to_owned(), percentile(&found, 99), bound);
+        compare("p99".to_owned(), percentile(&found, 99), bound);
     }
     if let Some((times, case)) = &goal.p99_against {
         let other = percentile(&values(all, case, &of.broker, &of.figure), 99);
         let what = format!("p99 against {times} × {case}:");
-        hold(what, percentile(&found, 99), other.map_or(f64::NAN, |other| times * other));
+        compare(what, percentile(&found, 99), other.map_or(f64::NAN, |other| times * other));
     }
     if let Some(bound) = goal.sum {
-        hold("in all".to_owned(), Some(found.iter().sum()), bound);
+        compare("in all".to_owned(), Some(found.iter().sum()), bound);
     }
     (comparisons, met)
 }

@@ -141,18 +141,18 @@ pub fn run(arguments: &GapsArguments, stop: Stop) -> Result<ExitCode> {
     let mut running = None;
     for action in &arguments.actions {
         for victim in &arguments.victims {
-            for now in 0..subjects.len() {
-                if running != Some(now) {
+            for current in 0..subjects.len() {
+                if running != Some(current) {
                     if let Some(before) = running {
                         let Subject { cluster, healed_at } = &mut subjects[before];
                         cluster.stop_all()?;
                         healed_at.clear();
                     }
-                    subjects[now].cluster.start_all(&bench.lab, &bench.stop)?;
-                    running = Some(now);
+                    subjects[current].cluster.start_all(&bench.lab, &bench.stop)?;
+                    running = Some(current);
                 }
                 for n in 1..=arguments.times {
-                    run_repetition(&mut bench, &mut subjects[now], (*action, *victim), n, arguments.rate)?;
+                    run_repetition(&mut bench, &mut subjects[current], (*action, *victim), n, arguments.rate)?;
                 }
             }
         }
@@ -173,6 +173,7 @@ fn run_repetition(
     let cluster = &mut **cluster;
     cluster.await_healthy(&bench.stop)?;
     let controller = cluster.controller()?;
+    // The two nodes that are not the controller.
     let mut others = [controller % NODES + 1, (controller + 1) % NODES + 1];
     // Choose the node whose last fault is the oldest.
     others.sort_by_key(|id| healed_at.get(id).copied());
@@ -203,6 +204,7 @@ fn run_repetition(
         Action::Link => cut(&[Port::Node(other)])?,
     }
     let timeout = cluster.wait_timeout();
+    // The probe is writer 800, whose values no client sends.
     let acked = probe::first_ack(&cluster.ids(), &target.topic, 0, 800 * crate::history::WRITER_STEP, timeout);
     let Some(acked) = acked else { bail!("nothing was acknowledged within {} s", timeout.as_secs()) };
     bench.stop.sleep(if matches!(action, Action::Split | Action::Link) {

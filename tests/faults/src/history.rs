@@ -4,6 +4,8 @@
 //! machine's monotonic clock, in nanoseconds, when the line was written. A line that covers both
 //! the start and the end of an operation has the start time in `since`. Values are numbers, each
 //! sent at most once per run: writer × 10⁹ + count.
+//!
+//! In the operations, `p` is a partition, `o` an offset and `v` a value.
 
 use crate::exactly_once::{Event, Workload};
 use anyhow::{Context, Result};

@@ -42,6 +42,7 @@ pub struct ActiveConditions {
     pumps: Vec<Pump>,
     files: PathBuf,
     conditions: Vec<Condition>,
+    /// The idle ticks and the total ticks of all cores when the conditions began.
     idle_before: (u64, u64),
 }
 

@@ -20,6 +20,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 const CONTROLLER_PORT: u16 = 9093;
+/// The request version.
 const DESCRIBE_QUORUM: i16 = 1;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const CLUSTER_ID: &str = "faultsKafkaCluster001A";

@@ -5,6 +5,9 @@
 //! of packets a cut has dropped. The host's network is not modified, because namespaces have their
 //! own addresses, ports and rules. Names start with `rkf-PID-`, and the next lab removes a lab
 //! whose process is gone.
+//!
+//! A lab is this set of namespaces. A packet pump is a process that a fault puts into a link to
+//! delay its packets.
 
 use anyhow::{Context, Result, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};

@@ -156,7 +156,7 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
     let facts = Facts::of(&history);
     let errors = errors_since(&history, windows.first().map_or(0, |w| w.steady.0)).len();
     let lost = bench.lost(nodes, &target, &facts)?;
-    let came: HashMap<i64, Time> =
+    let consumed_at: HashMap<i64, Time> =
         facts.polls.iter().flat_map(|poll| poll.rows.iter().map(|(_, v)| (*v, poll.t))).collect();
     let steady_case = format!("steady, before “{}”", change.name());
     for (n, window) in (1..).zip(&windows) {
@@ -165,7 +165,7 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
             (change.name(), window.changed, Goal::against(ALLOWED, &steady_case)),
         ] {
             let of = Case { case, broker: "rookery", n };
-            let (acks, fetches) = latencies(&facts, &came, stretch);
+            let (acks, fetches) = latencies(&facts, &consumed_at, stretch);
             bench.store(&of, "produce → ack", Unit::Milliseconds, goal.clone(), acks)?;
             bench.store(&of, "produce → consumer", Unit::Milliseconds, goal, fetches)?;
         }
@@ -178,14 +178,14 @@ fn measure(bench: &mut Bench, nodes: &mut Nodes, change: Change, arguments: &Lat
 
 /// Milliseconds from send to acknowledgement, and from send to consumption, for the records sent in
 /// `from..to`.
-fn latencies(facts: &Facts<'_>, came: &HashMap<i64, Time>, (from, to): (Time, Time)) -> (Vec<f64>, Vec<f64>) {
+fn latencies(facts: &Facts<'_>, consumed_at: &HashMap<i64, Time>, (from, to): (Time, Time)) -> (Vec<f64>, Vec<f64>) {
     let of = facts.acks.iter().filter(|a| (from..to).contains(&a.sent));
     let mut fetches = Vec::new();
     let mut acks = Vec::new();
     for ack in of {
         acks.push(rounded(ack.t.saturating_sub(ack.sent)));
         // The consumer may receive a record before the producer gets its acknowledgement.
-        fetches.extend(came.get(&ack.v).map(|t| rounded(t.saturating_sub(ack.sent))));
+        fetches.extend(consumed_at.get(&ack.v).map(|t| rounded(t.saturating_sub(ack.sent))));
     }
     (acks, fetches)
 }
@@ -214,8 +214,8 @@ mod tests {
         let by = vec![("producer".to_owned(), writes), ("tail".to_owned(), polls)];
         let history = History { by, ..History::default() };
         let facts = Facts::of(&history);
-        let came = facts.polls.iter().flat_map(|poll| poll.rows.iter().map(|(_, v)| (*v, poll.t))).collect();
-        let window = |from: Time, to: Time| latencies(&facts, &came, (from * 1_000_000, to * 1_000_000));
+        let consumed_at = facts.polls.iter().flat_map(|poll| poll.rows.iter().map(|(_, v)| (*v, poll.t))).collect();
+        let window = |from: Time, to: Time| latencies(&facts, &consumed_at, (from * 1_000_000, to * 1_000_000));
         assert_eq!(window(10, 20), (vec![4.0], vec![3.0]));
         assert_eq!(window(20, 30), (vec![70.0], vec![75.0]));
         assert_eq!(window(30, 100), (vec![], vec![]));

@@ -40,6 +40,7 @@ pub fn draw(header: &Header, facts: &Facts<'_>) -> String {
         facts.faults.len(),
         escape(&header.clients.join(", "))
     );
+    // Red while a fault is active, then orange until the cluster is healthy again.
     for fault in &facts.faults {
         let (begin, heal) = (x(fault.inject), x(fault.heal.unwrap_or(to)));
         let normal = x(fault.normal.unwrap_or(to));

@@ -108,6 +108,7 @@ fn run_repetition(bench: &mut Bench, nodes: &mut Nodes, arguments: &RollingArgum
 
 /// Stops one node and starts it again.
 fn restart(bench: &Bench, nodes: &mut Nodes, node: i32, probed: &Target) -> Result<Restart> {
+    // Writers 701 to 703, whose values no client sends.
     let values = (700 + i64::from(node)) * crate::history::WRITER_STEP;
     let writers = Writers::start(&nodes.brokers(), &probed.topic, node - 1, values);
     writers.await_ack(node, nodes.wait_timeout(), &bench.stop)?;

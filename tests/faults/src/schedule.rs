@@ -1,5 +1,8 @@
 //! The fault schedule. The seed determines everything except the target node, which depends on the
 //! leaders at that time.
+//!
+//! A mixture is two faults at once. The campaign is the script `tests/faults/campaign`, which runs
+//! every group of faults.
 
 use crate::faults::{Kind, Need};
 use anyhow::{Result, bail};
@@ -107,6 +110,7 @@ impl<'a> Schedule<'a> {
             let is_outage =
                 |card: &usize| matches!(&self.cards[*card][..], [turn] if turn.iter().map(|k| k.name).eq([OUTAGE]));
             if let Some(outage) = self.deck.iter().position(is_outage) {
+                // Cards are dealt from the end of the deck.
                 let early = random.random_range(self.deck.len().saturating_sub(OUTAGE_WITHIN)..self.deck.len());
                 self.deck.swap(outage, early);
             }

@@ -199,6 +199,7 @@ pub fn explain(code: i16) -> String {
     ErrorCode::from_code(code).map_or_else(|| format!("error {code}"), |e| e.name().to_owned())
 }
 
+/// The time until `deadline`. Fails if there is none, since a socket refuses a zero timeout.
 pub fn left(deadline: Instant) -> Result<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() {

@@ -12,6 +12,7 @@ use std::process::Command;
 use uuid::Uuid;
 
 const USERS: usize = 200;
+/// Matches every value in a field of an ACL filter.
 pub const ANY: i8 = 1;
 
 pub struct Broker {

@@ -1,4 +1,5 @@
-//! Sessions, changes of ACLs under running clients, indirect access, and the ACL APIs.
+//! Tests ACLs across several requests: fetch and share sessions, changes of ACLs under running
+//! clients, indirect access, and the ACL APIs.
 
 use super::broker::{ANY, Broker, Client, acl, acls_of};
 use super::requests::{self, GROUP_CONFIGS};
@@ -14,6 +15,7 @@ const INVALID: i16 = ErrorCode::InvalidRequest.code();
 const ALICE: usize = 1;
 const BOB: usize = 2;
 
+/// Deletes all ACLs of a user.
 fn revoke(broker: &Broker, user: usize) {
     assert!(!broker.request(3, &requests::delete_acls(user)).filter_results[0].matching_acls.is_empty());
 }
@@ -31,6 +33,7 @@ fn fetch(client: &mut Client, request: &FetchRequest) -> Vec<(i16, bool)> {
     partitions.map(|data| (data.error_code, data.records.is_some_and(|records| !records.is_empty()))).collect()
 }
 
+/// Waits until a series that starts with `name` has the value 1.
 fn wait_for_metric(broker: &Broker, name: &str) {
     let is_one = |line: &str| line.starts_with(name) && line.ends_with(" 1");
     broker.cluster.until(name, || broker.cluster.metrics(0).lines().any(is_one).then_some(()));

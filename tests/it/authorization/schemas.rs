@@ -1,4 +1,5 @@
-//! Wildcard ACLs on `_schemas`, whichever registry owns the topic.
+//! Tests that a wildcard ACL gives no access to the records of `_schemas`, the schema registry's
+//! topic, whether an external registry or Rookery's own writes it.
 
 use super::broker::{Broker, Client};
 use super::requests;
@@ -41,6 +42,9 @@ fn only_a_literal_acl_lets_a_client_act_as_the_registry() {
     let listing =
         alice.request(12, &message!(MetadataRequest { topics: None, include_topic_authorized_operations: true }));
     let listed = listing.topics.iter().find(|topic| topic.topic_id == created.topic_id).unwrap();
-    let left = [AclOperation::Describe, AclOperation::DescribeConfigs];
-    assert_eq!(listed.topic_authorized_operations, left.iter().map(|operation| 1_i32 << operation.id()).sum::<i32>());
+    let still_allowed = [AclOperation::Describe, AclOperation::DescribeConfigs];
+    assert_eq!(
+        listed.topic_authorized_operations,
+        still_allowed.iter().map(|operation| 1_i32 << operation.id()).sum::<i32>()
+    );
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use uuid::Uuid;
 
+/// The `*_AUTHORIZATION_FAILED` codes: topic, group, cluster, transactional id, delegation token.
 const DENIED: [&str; 5] = ["29", "30", "31", "53", "65"];
 /// UNKNOWN_TOPIC_OR_PARTITION, OPERATION_NOT_ATTEMPTED and UNKNOWN_TOPIC_ID.
 const REVEALING: [&str; 3] = ["3", "55", "100"];
@@ -58,6 +59,7 @@ impl Struct {
             |field: &str, value: &str, codes: &[&str]| field.ends_with("error_code") && codes.contains(&value);
         let is_denied = is_within_denial || self.fields.iter().any(|(field, value)| is_error(field, value, &DENIED));
         let is_kept = |field: &str, value: &str| match value {
+            // `i32::MIN` stands for authorized operations that are not reported.
             "-2147483648" => false,
             _ if field.ends_with("authorized_operations") => true,
             "" | "0" | "-1" | "b" | "false" | "None" => false,

@@ -164,6 +164,7 @@ fn start_with(cluster: &mut Cluster, file: &str, password: &str) -> String {
     warnings(cluster)
 }
 
+/// The export of all users, ACLs and quotas.
 fn rights(cluster: &Cluster) -> String {
     run(cluster, "export --only users,acls,quotas")
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 pub const AUTHORIZER: [&str; 2] = ["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"];
 
+/// A resource that the randomized test declares, creates and removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Item {
     Acl,
@@ -66,12 +67,14 @@ fn no_changes_means_a_match_after_any_edits_manual_changes_and_interruptions() {
     let cluster = start(&AUTHORIZER);
     run(&cluster, "topic create t --partitions 1");
     let path = cluster.log(0).with_extension("json");
+    // The model: `live` is what exists, and `held` what each of the two owners has claimed.
     let mut live = Items::new();
     let mut held = [Items::new(), Items::new()];
     let mut outcomes = BTreeSet::new();
     for step in 0..40 {
         let item = ITEMS[random.random_range(0..ITEMS.len())];
         if random.random_bool(0.5) {
+            // A manual change toggles the item.
             let exists = !live.insert(item) && live.remove(&item);
             run(&cluster, item.commands()[usize::from(exists)]);
         }
@@ -83,6 +86,8 @@ fn no_changes_means_a_match_after_any_edits_manual_changes_and_interruptions() {
         let flag = ["", "--prune", "--prune", "--disown"][random.random_range(0..4)];
         let context = format!("seed {seed}, step {step}: {flag} {file} on {live:?}, held as {held:?}");
 
+        // Drift is what a prune removes: it exists, is the owner's, and is neither in its file nor
+        // claimed by the other owner. The config counts as the owner's, which declares its topic.
         let is_own = |item: &Item| *item == Item::Config || held[owner].contains(item);
         let drift: Items = (&(&live - &declared) - &held[1 - owner]).into_iter().filter(is_own).collect();
         let matches = declared.is_subset(&live) && drift.is_empty();
@@ -104,6 +109,7 @@ fn no_changes_means_a_match_after_any_edits_manual_changes_and_interruptions() {
             process.wait().unwrap();
         }
         apply(0, &cluster, flag, &file);
+        // A plain run keeps earlier claims on what still exists and the other owner does not claim.
         held[owner] =
             if flag.is_empty() { &(&(&held[owner] & &live) - &held[1 - owner]) | &declared } else { declared.clone() };
         live = &(if flag == "--prune" { &live - &drift } else { live }) | &declared;

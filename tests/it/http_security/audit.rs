@@ -208,7 +208,7 @@ fn repeated_offset_deletions_and_redrives_are_delayed_and_all_recorded() {
     for _ in 0..300 {
         assert_eq!(call_on(&mut client, 0, &deletion).error_code, 0);
     }
-    // Each counts as ten.
+    // The audit log's rate limit counts each of these large entries as ten.
     for _ in 0..30 {
         admin.ok("POST", "~/share-groups/jobs/redrive", json!({ "until": "0".repeat(9000) }));
     }

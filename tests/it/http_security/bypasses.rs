@@ -25,6 +25,7 @@ fn doctor(cluster: &Cluster) -> String {
     String::from_utf8(cluster.rookery_fallible(&["doctor", "--output=json"], "").stdout).unwrap()
 }
 
+/// Waits until the route for events, which needs rights on the cluster, responds with `status`.
 fn await_status(cluster: &Cluster, client: &Client, status: u16) {
     cluster.until(&format!("events respond with {status}"), || {
         (client.send("GET", "/admin/v1/events", "").status == status).then_some(())
@@ -132,6 +133,7 @@ pub fn reject(admin: &Client) {
     admin.ok("POST", "~/share-groups/jobs/acknowledge", rejection);
 }
 
+/// Waits until `why` gives this reason for not writing the dead letters of the queue `jobs`.
 fn await_refusal(cluster: &Cluster, reason: &str) {
     cluster.until(reason, || cluster.get(0, "/admin/v1/why/groups/jobs")?.to_string().contains(reason).then_some(()));
 }

@@ -197,6 +197,8 @@ fn a_pause_needs_the_subscribed_topics_and_a_monitor_confirms_no_move() {
     cluster.until("the monitor reads the new offset", || {
         (call_on(&mut monitor, 7, &fetch).topics.first()?.partitions[0].committed_offset == 2).then_some(())
     });
+    // After a reset, a guard refuses commits until the member is known to have read the new offset.
+    // The monitor's read must not count as the member's.
     let done = cluster.until("the guard expires", || {
         beat();
         Some(control()).filter(|control| control["is_done"] == true)

@@ -12,7 +12,9 @@ use std::net::TcpStream;
 
 const CERTIFICATE: &str = "ssl.keystore.location=$DIR/root.pem";
 const PLAIN: &str = "sasl.mechanism=PLAIN\nsasl.username=admin\nsasl.password=fixed";
+/// Requires client certificates on the listener, which keeps the name PLAINTEXT under any protocol.
 const MUTUAL: &str = "listener.name.plaintext.ssl.client.auth=required";
+/// The headers of a proxy that forwards an HTTPS request from another host.
 const REMOTE: &str = "x-forwarded-for: 192.0.2.1\r\nx-forwarded-proto: https\r\n";
 
 /// A node whose super users are `admin` and `CN=root`. `$DIR` is the directory of its files.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 pub(super) const MATRIX: &str = include_str!("matrix.txt");
 const EVERYTHING: [&str; 4] = ["ALL:CLUSTER", "ALL:TOPIC:*", "ALL:GROUP:*", "ALL:TRANSACTIONAL_ID:*"];
 
+/// A line of `matrix.txt`: a request, and its status when the caller has the grants.
 #[derive(Debug)]
 pub(crate) struct Row<'a> {
     pub(crate) status: u16,
@@ -91,6 +92,7 @@ fn every_route_needs_exactly_its_grants() {
         expect(&admin.anonymous(), &[], (heading != "public").then_some(401));
         for need in &needs {
             expect(&alice, &needs.iter().copied().filter(|other| other != need).collect::<Vec<_>>(), Some(403));
+            // A grant on the cluster would be enough for these routes, so it is left out.
             let allowed = &EVERYTHING[usize::from(heading.ends_with("or on the cluster"))..];
             expect(&alice, &[allowed, &[format!("!{need}").as_str()]].concat(), Some(403));
         }

@@ -1,4 +1,5 @@
-//! What lists and queues reveal, and how envelopes carry principals and quotas between nodes.
+//! Tests what lists and queues reveal over HTTP, and that a request which a node forwards keeps its
+//! caller's ACLs and quotas.
 
 use super::{Client, record, secured_node};
 use crate::harness::{Cluster, Role};

@@ -212,6 +212,7 @@ fn describe_is_enough_for_an_explanation_and_the_cluster_opens_the_diagnostics()
     monitor.exits(0, "mirror list", "", "");
 }
 
+/// Sends an HTTP request (`METHOD PATH`) over a Kafka connection, through Rookery's tunnel API.
 fn send(client: &mut TlsClient, target: &str, body: &str) -> TunnelResponse {
     let request = TunnelRequest { target: target.to_owned(), body: body.to_owned().into() };
     client.write_all(&request.encode(7).into_bytes()).unwrap();

@@ -1,4 +1,8 @@
-//! After a failover drill or a return, a mirror follows its source again without a new copy.
+//! Tests `rookery mirror attach`, after which a mirror follows its source again without a new copy.
+//!
+//! It comes after a drill (a trial failover while the source keeps running), a promotion, or a
+//! return (`mirror reverse`, which sends the target's new records back to the source). The fence is
+//! what stops writes on the source of a promoted topic. The mirror is named `old`.
 
 use super::*;
 use crate::harness::{expected, rookery};

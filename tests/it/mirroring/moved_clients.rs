@@ -20,8 +20,9 @@ fn leader_epoch(cluster: &Cluster) -> i32 {
     topics.iter().find(|topic| topic.name.as_deref() == Some("orders")).unwrap().partitions[0].leader_epoch
 }
 
-/// Where a consumer continues whose last record has this epoch. Java and librdkafka use
-/// OffsetForLeaderEpoch, and other clients rely on Fetch.
+/// The offset at which a consumer continues after it has validated its position (KIP-320), if its
+/// last record has this epoch. Java and librdkafka use OffsetForLeaderEpoch, and other clients rely
+/// on Fetch.
 fn validated_position(cluster: &Cluster, offset: i64, leader_epoch: i32) -> i64 {
     let partitions = vec![OffsetForLeaderPartition { leader_epoch, ..Default::default() }];
     let topics = vec![OffsetForLeaderTopic { topic: "orders".into(), partitions }];

@@ -12,8 +12,9 @@ fn may_read(cluster: &Cluster, user: &str) -> bool {
     attempt(cluster, &format!("acl check {user} read --topic orders")).status.success()
 }
 
-/// A promoted cluster that has revoked the access of each user in `REVOKED`. The users and rights
-/// whose names begin with `shared` were there before the mirror, and the others are copies.
+/// A promoted cluster that has revoked the access of each user in `REVOKED`. The users whose names
+/// begin with `shared` had their access on both clusters before the mirror, and the mirror has
+/// copied the access of the others.
 fn promoted_with_revocations() -> [Cluster; 2] {
     let [old, new] = pair_with(ENFORCING, ENFORCING);
     for cluster in [&old, &new] {

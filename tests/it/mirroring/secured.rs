@@ -1,4 +1,7 @@
 //! Tests mirroring and promotion between two clusters with TLS, SCRAM and ACLs.
+//!
+//! A promotion stops writes on the source (it fences the source), waits for the copy, and makes the
+//! target's topics writable. The mirror is named `old`.
 
 use super::*;
 use crate::harness::expected;

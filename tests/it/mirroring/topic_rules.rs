@@ -1,4 +1,5 @@
-//! A mirror into a cluster that has rules for topics, and a protected topic.
+//! Tests a mirror whose target restricts topic names (`topic.rules.*`), and protects a copy from
+//! deletion.
 
 use super::*;
 use crate::harness::expected;

@@ -1,4 +1,9 @@
 //! Tests a mirror's failover, and both forms of `reverse`, which move topics back to their source.
+//!
+//! With `--to-http`, the old source becomes a mirror of the target. Without it, a return produces
+//! the target's new records to the source, and commits its progress there as the group
+//! `rookery-mirror-old`. The cluster `old` is the source, `new` is the target, and the mirror is
+//! also named `old`.
 
 use super::*;
 use crate::harness::{expected, rookery};

@@ -49,11 +49,11 @@ fn a_purge_needs_no_stop_of_consumers_and_spares_other_queues() {
     queues.run("queue send q a b c d");
     queues.run("queue send q later --delay 1h");
     queues.finish("q", 1, "accept");
-    let held = queues.take("q", 1);
+    let locked = queues.take("q", 1);
     let _member = ShareConsumer::join(&queues.cluster, "q", "member", "q");
     assert_eq!(queues.json("queue purge q --yes")["purged"], 4);
     assert_eq!(queues.json("queue purge q --yes")["purged"], 0);
-    assert_eq!(queues.acknowledge("q", &held, "release").0, 409);
+    assert_eq!(queues.acknowledge("q", &locked, "release").0, 409);
     queues.run("queue send q e");
     assert_eq!(queues.finish("q", 1, "accept"), ["e"]);
     assert_eq!([queues.lag("q"), queues.lag("other")], [0, 6]);
@@ -188,11 +188,11 @@ fn a_lock_survives_the_removal_of_a_follower() {
     let queues = Queues::with_roles(&[Role::Both, Role::Broker]);
     queues.run("queue create q --replication-factor 2");
     queues.run("queue send q a");
-    let held = queues.json("queue receive q --lock 1h --wait 1m")[0].take();
+    let locked = queues.json("queue receive q --lock 1h --wait 1m")[0].take();
     let partition = || queues.json("topic describe q")["partitions"][0].take();
     let before = partition();
     queues.run(&format!("reassign move q:0 --to {} --yes", before["leader"]));
     queues.cluster.until("the epoch rises", || (partition()["leader_epoch"] != before["leader_epoch"]).then_some(()));
     assert_eq!(queues.json("queue receive q --wait 1s"), json!([]));
-    assert_eq!(queues.acknowledge("q", &[held], "accept").0, 200);
+    assert_eq!(queues.acknowledge("q", &[locked], "accept").0, 200);
 }

@@ -1,5 +1,8 @@
 //! Tests redrive, which delivers a queue's dead-lettered records again: its cursor, shared
 //! dead-letter topics, and source records that are gone.
+//!
+//! The cursor is the redrive's position in the dead-letter topic. The group `__redrive.QUEUE`
+//! stores it.
 
 use super::{Queues, values};
 use crate::harness::{Cluster, Role, call};

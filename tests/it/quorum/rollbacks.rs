@@ -1,4 +1,7 @@
 //! Tests the metadata quorum when a voter returns with an older copy of its data directory.
+//!
+//! The metadata forks if that voter and one that lags form a majority, and commit new entries in
+//! the place of those that only the intact voter has.
 
 use crate::harness::{Cluster, metadata, rookery};
 use std::fs;
@@ -18,6 +21,7 @@ fn kill(cluster: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|i| cluster.kill(*i));
 }
 
+/// Takes the older copy, to which `commit_and_roll_back` returns.
 fn save(cluster: &Cluster) {
     let directory = cluster.data_dir(RESTORED);
     let paths = [&directory, &directory.with_extension("older")];
@@ -91,7 +95,8 @@ fn a_voter_whose_rollback_the_lagging_one_can_prove_waits_for_the_intact_one() {
     let mut cluster = Cluster::start(3);
     cluster.kill(RESTORED);
     save(&cluster);
-    // The controller records a stamp that the copy lacks, at the latest during the shutdown.
+    // The controller records a stamp that the copy lacks, at the latest during the shutdown. A
+    // stamp identifies the last controller decision that a data directory has seen.
     start(&mut cluster, &[RESTORED]);
     cluster.terminate(RESTORED);
     start(&mut cluster, &[RESTORED]);

@@ -90,7 +90,8 @@ fn committed_offset(cluster: &Cluster, group: &str) -> i64 {
     })
 }
 
-/// Starts one on each node that gets a replica, by deleting a topic.
+/// Deletes a new topic, which starts a reclaim pass (the store frees the space of deleted records)
+/// on each node that had a replica of it.
 fn start_reclaim_pass(cluster: &Cluster) {
     command(cluster, "topic create reclaimed --partitions 1 --bootstrap");
     cluster.produce("reclaimed", 0..1);

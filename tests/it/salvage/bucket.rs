@@ -1,7 +1,8 @@
 //! A salvage loses no record that the bucket has.
 //!
 //! A salvage rebuilds a damaged store from what is readable, and reports what is lost. The bucket
-//! is the object store of tiered storage.
+//! is the object store of tiered storage, and the remote end is the offset up to which it has a
+//! log.
 
 use super::exits::{create, erase_last};
 use super::{accept_losses, reported, warnings};

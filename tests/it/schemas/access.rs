@@ -4,8 +4,10 @@ use super::{Client, avro, referencing, refused, register, secured_node};
 use crate::harness::free_ports;
 use serde_json::{Value, json};
 
+// Confluent's error codes.
 const FORBIDDEN: u32 = 40301;
 const NOT_PERMITTED: u32 = 42205;
+/// The ACLs of a user who owns the topic `mine`, and so the subjects named after it.
 const OWNER: [&str; 1] = ["ALL:TOPIC:mine"];
 
 #[test]

@@ -1,4 +1,8 @@
 //! An id keeps its schema through restarts, compaction, failover, restore, mirroring and adoption.
+//!
+//! Adoption (`rookery schema adopt`) makes Rookery's registry the writer of a `_schemas` topic that
+//! another registry or a mirror wrote, and a release hands the topic back. Whenever ids may have
+//! been assigned that the topic lacks, the registry starts a new id epoch, which skips ahead.
 
 use super::{avro, referencing, refused, register};
 use crate::backup::{back_up, restore_args, succeed};

@@ -39,7 +39,7 @@ fn a_producer_starts_during_the_compatibility_tests_of_another_principal() {
     assert!(pending > 2, "{pending}");
 }
 
-/// Only the writer parses an import.
+/// Only the node that writes `_schemas` parses an import, so the forwarded ones queue up there.
 #[test]
 fn a_registration_overtakes_the_forwarded_changes_of_another_principal() {
     let mut cluster = Cluster::planned(&[Role::Controller, Role::Broker]);

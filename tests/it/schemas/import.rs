@@ -1,10 +1,14 @@
 //! What `schema import`, its dry run, `adopt` and `status` report.
+//!
+//! A version is unusable if it is stored but does not parse. `adopt` makes Rookery's registry the
+//! writer of a `_schemas` topic that another registry wrote.
 
 use super::commands::{exits, run, run_json};
 use super::{Client, avro, referencing, register, secured_node};
 use crate::harness::Cluster;
 use serde_json::{Value, json};
 
+/// One version in an export file.
 fn entry(subject: &str, version: i32, id: i32, mut body: Value) -> Value {
     body["subject"] = json!(subject);
     body["version"] = json!(version);

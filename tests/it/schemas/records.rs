@@ -180,6 +180,7 @@ fn queues_decode_in_the_context_of_the_source_topic() {
     }
 }
 
+/// The header holds the version byte 1 and the schema's GUID, as Confluent's serializers write it.
 #[test]
 fn a_guid_in_a_header_selects_the_schema() {
     let (_cluster, admin) = node_with_topic(json!([]));

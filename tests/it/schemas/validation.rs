@@ -1,4 +1,5 @@
-//! Validation on produce, and the protection of `_schemas`.
+//! Tests the broker's validation of produced records against the schema registry, and the
+//! protection of the registry's topic, `_schemas`.
 
 use super::{Client, avro, register};
 use crate::harness::{Cluster, Role, call};
@@ -24,6 +25,7 @@ fn create(client: &Client, topic: &str, broker: i32, configs: &[&str]) {
     client.ok("POST", "~/topics", json!({ "topic_name": topic, "replicas_assignments": replicas, "configs": configs }));
 }
 
+/// A payload in Confluent's wire format, after the magic byte and the schema id.
 fn framed(id: i64, payload: &[u8]) -> Vec<u8> {
     rookery_schema::wire::frame(id.try_into().unwrap(), &[], payload)
 }
@@ -49,6 +51,7 @@ fn produce(cluster: &Cluster, topic: &str, batch: RecordBatchBuilder) -> Partiti
     })
 }
 
+/// Asserts that exactly the records at `indexes` are invalid. With none, the batch is accepted.
 #[track_caller]
 fn assert_refuses(response: &PartitionProduceResponse, indexes: &[i32]) {
     let code = if indexes.is_empty() { ErrorCode::None } else { ErrorCode::InvalidRecord };
@@ -188,6 +191,7 @@ fn a_retry_of_a_stored_batch_succeeds_after_its_schema_is_deleted() {
     assert_eq!((retried.error_code, retried.base_offset), (0, 0));
 }
 
+/// The registry claims `_schemas` until it is released. The fence is the topic config `read.only`.
 #[test]
 fn clients_cannot_write_to_a_claimed_topic_and_a_fence_stops_the_registry() {
     let cluster = Cluster::start(1);

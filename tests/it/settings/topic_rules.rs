@@ -1,4 +1,5 @@
-//! The rules for topics and the protection against deletion, as clients and operators meet them.
+//! Tests the limits that `topic.rules.*` sets on topics' names, sizes and retention, and
+//! `deletion.protection.enable`, as clients and operators meet them.
 
 use super::{TOPIC, alter, described};
 use crate::harness::{Cluster, agent, call};

@@ -9,6 +9,7 @@ use rookery_protocol::messages::describe_configs::DescribeConfigsResource;
 use rookery_protocol::messages::{AlterConfigsRequest, CreateTopicsRequest, DescribeConfigsRequest};
 use rookery_protocol::topics::GROUP_METADATA_TOPIC;
 
+// Resources, as Kafka's `ConfigResource.Type` and a name.
 const BROKER: (i8, &str) = (4, "1");
 const GROUP: (i8, &str) = (32, "g");
 

@@ -129,8 +129,9 @@ fn calls_reach_other_nodes_and_follow_a_failed_coordinator_and_leader() {
     assert_eq!(consumer.take(2), [(1, 2), (3, 1)]);
 }
 
-/// Writes 1 to the keys `idle` and `busy`, and 2 to `busy` once its shard has lost a replica. The
-/// closures get the coordinator's port, and `read` returns `None` after an error.
+/// Writes 1 to the keys `idle` and `busy`, and 2 to `busy` once the coordinator's partition of
+/// `topic` has lost a replica. That write is in doubt: appended, but not committed. The closures
+/// get the coordinator's port, and `read` returns `None` after an error.
 fn assert_readable_below_min_isr(
     cluster: &mut Cluster,
     topic: &str,
@@ -150,6 +151,7 @@ fn assert_readable_below_min_isr(
     cluster.resume(1 - coordinator);
 }
 
+/// `key_type` selects the coordinator whose topic is created: 0 for groups, 1 for transactions.
 fn start_with_two_replicas(key_type: i8) -> Cluster {
     let mut cluster = Cluster::planned(&[Role::Broker, Role::Broker, Role::Controller]);
     let replicas = [

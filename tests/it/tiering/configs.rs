@@ -13,7 +13,8 @@ fn fill(cluster: &Cluster, topic: &str) {
     cluster.rookery(&["bench", "produce", "--topic", topic, "--records", "6000"], "");
 }
 
-/// The end of a topic in the newest restore point, once that lists it as incomplete.
+/// The end offset of a topic in the newest restore point (a restorable state in the bucket), once
+/// that point lacks some of the topic's records.
 fn incomplete_end(cluster: &Cluster, topic: &str) -> i64 {
     cluster.until("an incomplete restore point", || {
         let output = attempt(cluster, &format!("restore --topic {topic} --as copy --dry-run --output json"));

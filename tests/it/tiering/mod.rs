@@ -1,4 +1,8 @@
 //! Tiered storage on real nodes. The bucket is a directory, except in `clouds`, `limits` and `s3`.
+//!
+//! A restore point is a state of the cluster in the bucket that `rookery restore` can return to.
+//! The sweep deletes objects that are no longer needed, and the backfill downloads records that a
+//! replica should also have on its disk.
 
 mod backfill;
 mod clouds;

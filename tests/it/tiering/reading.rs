@@ -11,7 +11,7 @@ use rookery_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsets
 use rookery_protocol::messages::{DescribeLogDirsRequest, FetchRequest, ListOffsetsRequest};
 use serde_json::{Value, json};
 
-/// 2020-01-01.
+/// 2020-01-01T00:00:00Z, the base of the records' timestamps.
 const EPOCH_MS: i64 = 1_577_836_800_000;
 
 fn list_offset(cluster: &Cluster, topic: &str, timestamp: i64) -> i64 {

@@ -1,4 +1,8 @@
 //! `rookery restore` from the bucket: a whole cluster, a rehearsal and one topic.
+//!
+//! A restore point is a state of the cluster in the bucket. One cluster owns the bucket and may
+//! write to it. A restored cluster takes it over, except in a rehearsal (`--read-only`). The sweep
+//! deletes objects that are no longer needed.
 
 use super::*;
 use crate::backup::{back_up, restore_args, succeed};

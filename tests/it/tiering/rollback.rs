@@ -1,4 +1,8 @@
-//! Disks and backups from before the oldest restore point, whose manifests the sweep has deleted.
+//! Tests tiered topics on disks and backups from before the oldest restore point.
+//!
+//! A restore point is a restorable state in the bucket, and a manifest lists a partition's uploaded
+//! segments. The sweep, which deletes unused objects, has removed the manifests that those disks
+//! name.
 
 use super::*;
 use crate::backup::{back_up, restore_args, succeed};

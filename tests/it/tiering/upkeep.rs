@@ -1,4 +1,8 @@
 //! Tiered storage: new replicas, retention, damaged objects and the ownership of a prefix.
+//!
+//! One cluster claims a prefix in the bucket, and only it may write there. A restore point is a
+//! restorable state in the bucket, and the floor is the oldest point that is kept. A manifest lists
+//! a partition's uploaded segments, and the sweep deletes objects that are no longer needed.
 
 use super::*;
 use crate::harness::{call, rookery};
@@ -35,6 +39,7 @@ fn a_wiped_broker_copies_only_the_tail() {
     cluster.produce("t", 1000..1010);
 
     let leader = cluster.leader("t", "0");
+    // The brokers have the indexes 1 and 2.
     let wiped = 3 - leader;
     cluster.terminate(wiped);
     cluster.wipe(wiped);

@@ -78,7 +78,7 @@ impl Cluster {
         cluster
     }
 
-    /// Returns once all brokers are unfenced.
+    /// Starts the chosen brokers, and returns once all brokers are unfenced.
     pub async fn start_brokers(self: &Arc<Self>, is_chosen: fn(NodeId) -> bool) {
         for id in self.brokers().filter(|id| is_chosen(*id)) {
             self.running.lock().insert(id, tokio::spawn(self.clone().run_broker(id)).abort_handle());

@@ -128,7 +128,8 @@ pub fn run(size: Size) -> Results {
     results
 }
 
-/// Partitions differ up to sixteenfold, and every seventh broker leads three times the traffic.
+/// Runs one round of the balancer on a skewed load: partitions differ up to sixteenfold, and every
+/// seventh broker leads three times the traffic.
 fn plan(balancer: &mut BenchmarkBalancer, image: &Arc<MetadataImage>) -> BenchmarkRound {
     balancer.round(image, |id, partition| {
         let weight = 1 + (id.topic_id.0.as_u64_pair().1 ^ id.partition as u64) % 16;

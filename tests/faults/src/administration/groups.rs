@@ -57,7 +57,7 @@ impl Operator {
         }
     }
 
-    /// Reads the offsets of one group, and draws an operation.
+    /// Reads the offsets of one group, and then performs a random operation on it.
     pub fn step(&mut self) -> Result<()> {
         let slot = self.tools.random.random_range(0..GROUPS);
         let read = self.read(slot);

@@ -75,8 +75,8 @@ pub fn options(workloads: &[Workload], run: &Path) -> Vec<String> {
     ["--admin-prefix", PREFIX, "--notices", &notices(run).to_string_lossy()].map(str::to_owned).into()
 }
 
-/// A directory with a file for each topic, which holds its partition count. With default settings,
-/// a client would need five minutes to notice a new partition by itself.
+/// A directory with a file for each topic, which tells the consumers its partition count. With
+/// default settings, a client would need five minutes to notice a new partition by itself.
 fn notices(run: &Path) -> PathBuf {
     run.join("notices")
 }

@@ -1,9 +1,10 @@
 //! tv1-delayed-end-txn: another anomaly, in a transaction that began soon after its TV1 client sent
 //! an EndTxn request twice.
 //!
-//! TV1 does not number transactions, so the request's first copy can arrive late and end a later
-//! transaction (KAFKA-17754). A client cannot see whether that happened. The anomaly therefore gets
-//! this name as a hint, and still fails the run: it may also be the broker's fault.
+//! TV1, the transaction protocol of KIP-98, does not number transactions, so the request's first
+//! copy can arrive late and end a later transaction (KAFKA-17754). A client cannot see whether that
+//! happened. The anomaly therefore gets this name as a hint, and still fails the run: it may also
+//! be the broker's fault.
 
 use crate::exactly_once::{Action, Ledger};
 use crate::history::Time;

@@ -19,6 +19,7 @@ pub fn check(facts: &Facts<'_>) -> Vec<(Time, String)> {
         if read.o >= highest.o {
             continue;
         }
+        // A lower offset is valid if it was committed too, and no later commit surely replaced it.
         let explained = commits.iter().any(|c| {
             let overwrites = |later: &&&crate::facts::Register<'_>| c.until < later.since && later.until < read.since;
             c.o == read.o && c.since < read.until && !commits.iter().any(|later| overwrites(&later))

@@ -1,5 +1,5 @@
 //! lost-write: an acknowledged value that no reader ever sees, although everything was read after
-//! healing, or that later offsets skip.
+//! the faults had ended, or that later offsets skip.
 
 use crate::facts::Facts;
 use crate::history::{Time, Value, shown};

@@ -1,6 +1,6 @@
-//! replica-divergence: after healing, with all writers stopped, a different leader returns a
-//! different log. Each replica compacts at its own pace, so for a compacted topic only the key maps
-//! must be equal.
+//! replica-divergence: after the faults have ended, with all writers stopped, a different leader
+//! returns a different log. Each replica compacts at its own pace, so for a compacted topic only
+//! the key maps must be equal.
 
 use crate::exactly_once::{COMPACTED, Scan};
 use crate::facts::{Facts, Read};

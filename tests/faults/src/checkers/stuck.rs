@@ -1,6 +1,6 @@
-//! stuck: after healing, a required condition was not met within its generous timeout. All nodes
-//! must be ready with full ISRs, every partition must acknowledge every producer, every group must
-//! reach the log end, and every client must exit on request.
+//! stuck: after the faults have ended, a required condition was not met within its generous
+//! timeout. All nodes must be ready with full ISRs, every partition must acknowledge every
+//! producer, every group must reach the log end, and every client must exit on request.
 
 use crate::facts::Facts;
 use crate::history::{Phase, Time};

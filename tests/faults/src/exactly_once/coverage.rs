@@ -1,4 +1,5 @@
-//! Counts what the workloads achieved. A run in which any count is zero cannot pass.
+//! Counts what the transactional and compacted workloads achieved. A run in which any count is zero
+//! cannot pass.
 
 use super::{COMPACTED, Ledger, TRANSACTIONS, Workload, output_of};
 use crate::facts::{Facts, NEVER};

@@ -1,4 +1,6 @@
 //! The history lines of the transactional and compacted workloads.
+//!
+//! TV1 is the transaction protocol of KIP-98, and TV2 that of KIP-890.
 
 use crate::history::{Offset, Value};
 use serde::{Deserialize, Serialize};

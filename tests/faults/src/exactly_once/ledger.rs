@@ -1,4 +1,4 @@
-//! The events of a run, indexed for the checkers.
+//! The events of the transactional and compacted workloads, indexed for the checkers.
 
 use super::event::{Event, Key, Record, Row, Scan};
 use crate::history::{Time, Value, shown};

@@ -1,6 +1,8 @@
 //! An unreadable sector in a leader's journal. A library preloaded into every node fails the reads
 //! (`clients/sectors.c`). Evidence that the fault took effect: the node counts the sector, and
 //! repairs a batch. The sector stays unreadable until then, and the node is not restarted.
+//!
+//! The journal is the sequence of segment files to which all partitions of a node append.
 
 use super::irreversible::{Ledger, NO_DAMAGE};
 use super::{Active, Kind, Need, Target, World, damage, shim};

@@ -1,5 +1,7 @@
 //! Fills the journals of a fault's victims through a topic of unreplicated partitions. No other
 //! replica can hide a loss, so every acknowledged record must still be there after the fault.
+//!
+//! A victim is a node that a fault hits. Its journal is the log that all its partitions share.
 
 use super::World;
 use super::operator::retry_on_nodes;

@@ -1,4 +1,7 @@
 //! Finds the commits in a node's journal. `src/storage/journal/record.rs` specifies the format.
+//!
+//! The journal is the sequence of segment files to which all partitions of a node append. A commit
+//! is one record in it, with a 40-byte header: salt, number, and the lengths of its two parts.
 
 use anyhow::Result;
 use std::fs::{self, File};

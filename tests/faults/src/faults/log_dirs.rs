@@ -146,6 +146,7 @@ fn await_move(world: &mut World, node: i32) -> Result<String> {
         [ChangeDirection::Away, ChangeDirection::Back].into_iter().cycle().take_while(|_| Instant::now() < end)
     {
         let requested = retry_on_nodes(&[node], &world.stop, |node| request_layout(node, direction))?.len();
+        // Interrupt at a random point in the first half of the moves.
         let below = world.random.random_range(requested / 2..=requested);
         while Instant::now() < end {
             world.stop.sleep(POLL_INTERVAL)?;
@@ -206,6 +207,7 @@ struct Failed {
 fn fail(world: &World, node: i32, recovery: Recovery) -> Result<Box<dyn Active>> {
     let detail = world.role(node);
     match recovery {
+        // Command 1 makes the preloaded library fail the syncs, and 0 ends that.
         Recovery::Reopened => shim::command(&world.syncs.file(node)?, 1)?,
         Recovery::Repaired | Recovery::Replaced => world.second_disks.of(node)?.fail()?,
     }

@@ -24,6 +24,7 @@ pub fn kinds() -> Vec<Kind> {
         need: Need::Nothing,
         inject: Box::new(|world, _| {
             let survivor = world.target(Target::Controller)?;
+            // The two other nodes.
             let lost = [survivor % NODES + 1, (survivor + 1) % NODES + 1];
             wiped::stop_together(world, &lost)?;
             Ok(Box::new(MajorityLost { survivor, lost }))

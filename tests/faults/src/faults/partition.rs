@@ -77,11 +77,13 @@ pub fn kinds() -> Vec<Kind> {
         let others: Vec<Port> = rest(world, &side).into_iter().filter(|p| *p != Port::Observer).collect();
         between(&side, &others)
     };
+    // The two other nodes lose their link, so only `node` reaches both.
     let bridge: fn(&World, i32) -> Vec<Loss> = |world, node| {
         let ends: Vec<Port> =
             rest(world, &[Port::Node(node)]).into_iter().filter(|p| matches!(p, Port::Node(_))).collect();
         ends.split_first().map(|(one, others)| between(&[*one], others)).unwrap_or_default()
     };
+    // A deaf node receives nothing, and nothing that a mute node sends arrives.
     let deaf: fn(&World, i32) -> Vec<Loss> = |world, node| {
         let one = [Port::Node(node)];
         vec![Loss { from: rest(world, &one), to: one.to_vec(), percent: 100 }]

@@ -133,6 +133,7 @@ fn await_sort(world: &mut World, nodes: &[i32]) -> Result<Option<Sort>> {
             for file in damage::paths(&world.disks.of(node)?.data().join("log"), &["moved"])? {
                 let length = || fs::metadata(&file).map_or(0, |file| file.len());
                 let seen = length();
+                // Only a file that has grown since the last poll, and is long enough, counts.
                 if lengths.insert(file.clone(), seen).is_none_or(|before| seen <= before) || seen < length_min {
                     continue;
                 }

@@ -26,6 +26,7 @@ pub fn kinds() -> Vec<Kind> {
             let (file, detail) = (world.syncs.file(node)?, world.role(node));
             let before = shim::count(&file)?;
             world.nodes.mark(node, name);
+            // Command 1 makes the syncs fail, and 0 ends that.
             shim::command(&file, 1)?;
             Ok(Box::new(FailingSyncs { file, before, detail }) as Box<dyn Active>)
         }),

@@ -1,4 +1,6 @@
 //! Counts the cases that the mirror checkers have covered. A run with a count of zero cannot pass.
+//!
+//! The [workload](super) explains promotions, fences and the standby.
 
 use super::{Outcome, STANDBY, Side, Write};
 use crate::exactly_once::Workload;

@@ -1,4 +1,6 @@
 //! The history lines of the mirror workload.
+//!
+//! The [workload](super) explains promotions, which make mirrored topics writable.
 
 use super::{PARTITIONS, SOURCE};
 use crate::history::{Offset, Time, Value};

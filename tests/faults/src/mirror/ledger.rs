@@ -1,4 +1,7 @@
 //! Indexes the events of the mirror workload for the checkers.
+//!
+//! A set is two topics that are promoted together. It has switched once its promotion can no longer
+//! be cancelled. A fence makes the source refuse writes before that.
 
 use super::{Commit, Event, GroupOffset, Log, Partition, Set, Side, Write, has_switched};
 use crate::history::{Time, Value};

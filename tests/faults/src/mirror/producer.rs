@@ -104,6 +104,7 @@ impl Producer {
         let first = rand::random_range(0..Partition::PER_SET);
         let mut has_records = false;
         for n in 0..TRANSACTION_BATCHES {
+            // The middle batch goes to the standby, so that the transaction spans two sets.
             match self.write(Partition::nth(if n == 2 { STANDBY } else { set }, first + n))? {
                 Outcome::Written(_) => has_records = true,
                 Outcome::Refused => {

@@ -1,4 +1,7 @@
 //! Starts the threads of the mirror workload.
+//!
+//! A set is two topics that are promoted together, and the standby is the set that never is. A
+//! fence makes the source refuse writes during a promotion.
 
 use super::operator::Operator;
 use super::{Control, Event, Partition, Producer, STANDBY, Set, Side, reads};

@@ -1,4 +1,7 @@
 //! Counts the cases that the queue checkers have covered. A run with a count of zero cannot pass.
+//!
+//! A redrive delivers dead-lettered records again. A receipt is the token with which an HTTP
+//! consumer acknowledges one delivery.
 
 use super::{Action, COMMITTED, DELIVERY_LIMIT, Delivery, GROUPS, LOCK_MS, MILLISECOND, ORDERED, RecordHistory};
 use crate::exactly_once::Workload;

@@ -105,6 +105,7 @@ impl Producer {
         // Read before the wall clock, so that the recorded due time is not later than the broker's.
         let now = Clock::now();
         let unix_ms = u64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
+        // Every fifth record has a delay of its own, and one in each batch has no key.
         let has_delay_header = v % 5 == 0;
         let delay_ms = if has_delay_header { rand::random_range(GROUP_DELAY_MS..DELAY_MS_MAX) } else { GROUP_DELAY_MS };
         let deliver_at = (unix_ms + delay_ms).to_string();

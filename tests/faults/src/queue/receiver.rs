@@ -52,6 +52,7 @@ pub(super) struct Receiver {
 /// Chooses as the client programs do. Some values usually fail, and reach the delivery limit.
 fn choose(v: Value) -> Action {
     match rand::random_range(0..10) {
+        // Every 17th value is released eight times out of ten.
         2..9 if v % 17 == 0 => Action::Release,
         0 => Action::Release,
         1 => Action::Reject,

@@ -1,4 +1,6 @@
 //! Starts the clients of the queue workload that are threads of the harness.
+//!
+//! A redrive makes a group deliver its dead-lettered records again.
 
 use super::http::GroupApi;
 use super::producer::Producer;

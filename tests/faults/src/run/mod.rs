@@ -389,7 +389,8 @@ impl Run {
         Ok(())
     }
 
-    /// Returns the time that the progress check took.
+    /// Injects and heals the faults of one turn, and checks that the workloads progress again.
+    /// Returns the time that this check took.
     fn turn(&mut self, turn: &Turn<'_>) -> Result<Duration> {
         let name = turn.faults.iter().map(|k| k.name).collect::<Vec<_>>().join("+");
         self.injected += 1;
@@ -423,6 +424,7 @@ impl Run {
         let detail = active.iter().map(|a| a.detail()).collect::<Vec<_>>().join("; ");
         report::print_line(&format!("{id:>4}  {name}: {detail}"));
         self.world.stop.sleep(turn.hold / 2)?;
+        // The mirror workload's source cluster is killed in the middle of every other fault.
         if id % 2 == 1 {
             self.restart_source()?;
         }
@@ -572,9 +574,10 @@ impl Run {
         Ok(())
     }
 
-    /// Returns new values at each call, which no client uses.
+    /// Returns new record values at each call, which no client uses.
     fn own_values(&self) -> impl Iterator<Item = i64> + use<> {
         let since = i64::try_from(Clock::now() / 1_000_000).unwrap_or_default() % 1_000_000;
+        // Writer 900, with a thousand values for each millisecond of the clock.
         (900 * crate::history::WRITER_STEP + since * 1000)..
     }
 

@@ -22,7 +22,8 @@ impl Run {
         .map(drop)
     }
 
-    /// The clients must have ended.
+    /// Wipes every node, restores the cluster from the bucket, and reads records and group offsets
+    /// back. The clients must have ended.
     pub(super) fn restore_and_read(&mut self, groups: &[String]) -> Result<()> {
         report::print_line("wiping every node; restoring from the bucket");
         let nodes = self.world.nodes.ids();

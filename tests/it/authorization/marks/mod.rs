@@ -21,7 +21,7 @@ const ADMIN: &str = "admin";
 
 struct Mark<'a> {
     text: &'a str,
-    /// The readers and the flags.
+    /// The readers (users) that must see it, and the flags that `plan.txt` explains.
     words: Vec<&'a str>,
 }
 
@@ -49,6 +49,7 @@ impl<'a> Mark<'a> {
         found.map(|(_, request)| request.as_str()).collect()
     }
 
+    /// Describes the problem if `reader` sees the mark and must not, or must see it and does not.
     fn check_reader(&self, reader: &str, http: &Responses, kafka: &Responses) -> Option<String> {
         let by_kafka = self.find(kafka);
         if reader == ADMIN && self.has("+kafka") && by_kafka.is_empty() {
@@ -62,6 +63,7 @@ impl<'a> Mark<'a> {
         }
     }
 
+    /// Describes the problem if a file under `paths` contains the mark.
     fn check_files(&self, paths: &[PathBuf]) -> Option<String> {
         let search = Command::new("grep").args(["-rlF", "-e", &self.spellings().join("\n")]).args(paths).output();
         let search = search.unwrap();

@@ -1,4 +1,8 @@
 //! Sends every HTTP route and every Kafka API as one user, and collects the responses.
+//!
+//! The parent module searches them for marks: recognizable values that it has stored in resources.
+//! The plan (`plan.txt`) adds probes, which are extra requests, and targets, which are the topics
+//! and groups to put in a route's path.
 
 use super::super::broker;
 use super::super::matrix::{Cases, assert_every_api, run_cases};

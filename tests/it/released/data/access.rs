@@ -1,5 +1,6 @@
-//! What fixtures hold from `metadata.version` 7 on: logouts, the node's policy and the owners of
-//! dead letters. Each is in the metadata snapshot and in the log after it.
+//! What fixtures hold from `metadata.version` 7 on: logouts, the node's policy (its authorizer
+//! settings) and the owners of dead letters (who configured a queue's dead-letter topic). Each is
+//! in the metadata snapshot and in the log after it.
 //!
 //! A fixture is a data directory of a release, which every later release must open.
 

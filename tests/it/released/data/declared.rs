@@ -173,7 +173,8 @@ pub fn check(cluster: &Cluster, listener: &SaslListener) {
     }
 }
 
-/// Only the group that their owner claimed allows them.
+/// Checks that a dead letter is written. The user who configured the dead-letter topic has the
+/// rights for that only through a group in its bearer token, so that group must have been stored.
 fn check_dead_letters(cluster: &Cluster, owner: &str) {
     let queue = format!("{owner}-jobs");
     cluster.produce(&queue, 0..1);
@@ -184,7 +185,7 @@ fn check_dead_letters(cluster: &Cluster, owner: &str) {
     assert_eq!(consumer.heartbeat(cluster, -1), ErrorCode::None);
 }
 
-/// Each line needs one stored mark.
+/// Prunes the owner's resources. Each line of the output depends on one stored mark.
 fn check_pruning(cluster: &Cluster, owner: &str) {
     let pruned = printed(cluster, &["apply", "-", "--prune", "--accept-data-loss"], &format!("owner: {owner}"));
     let [rule, value, _] = rule(owner);

@@ -1,4 +1,5 @@
-//! Makes the binary in `FIXTURE_BINARY` write a data fixture.
+//! Makes the binary in `FIXTURE_BINARY` write a data fixture: a data directory that every later
+//! release must open. A run is one start of the node, with what is written until it stops.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
 use super::{access, deleted_topics, exactly_once, extents, move_log_start, queues, retained_offsets, security};

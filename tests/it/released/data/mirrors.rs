@@ -1,5 +1,8 @@
 //! A data directory with mirrored and promoted topics. It has its own fixture, because writing it
 //! needs a second cluster. One mirror is in the metadata snapshot, and one in the log after it.
+//!
+//! A promotion or a failover makes a mirrored topic writable. Its switch offset is where the copied
+//! records end.
 
 use super::contents::{SETTINGS, TOPIC};
 use super::mirror_pair::MirrorPair;

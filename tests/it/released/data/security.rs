@@ -104,6 +104,7 @@ fn stored_security_and_balancer_state_still_applies() {
     }
 }
 
+/// The anchor is the hash of a recent audit entry, stored in the metadata log.
 #[test]
 fn a_stored_anchor_reveals_a_missing_audit_log() {
     for (cluster, _) in opened(|cluster| fs::remove_dir_all(cluster.data_dir(0).join("audit")).unwrap()) {
@@ -115,6 +116,7 @@ fn a_stored_anchor_reveals_a_missing_audit_log() {
 #[test]
 fn setting_one_mechanism_ends_a_stored_password() {
     for (cluster, _) in opened(|_| ()) {
+        // Mechanism 1 is SCRAM-SHA-256, and 2 is SCRAM-SHA-512.
         for (user, first, second) in [("admin", 2, 1), (USERS[0], 1, 2)] {
             // Returns the number of the user's credentials.
             let set = |mechanism: i8, salt: &str| {

@@ -1,8 +1,9 @@
 //! A data directory with the mirror fields of `metadata.version` 8: reserved epochs, `--users` and
 //! the marks of copied users. One mirror is in the metadata snapshot, and one in the log after it.
 //!
-//! Unlike those of `mirrors`, its nodes have the real time, at which the source's certificate is
-//! valid. It has nothing that expires.
+//! A mirror reserves leader epochs for its source, so that the target's own start above them, and
+//! marks the users that it has copied. Unlike those of `mirrors`, the nodes have the real time, at
+//! which the source's certificate is valid. It has nothing that expires.
 
 use super::contents::{SETTINGS, TOPIC};
 use super::mirror_pair::{MirrorPair, launch_now};

@@ -1,8 +1,9 @@
 //! A released node with two log directories, tiered topics, schemas and declared resources. Its
 //! contents are read in three ways: from its directories, their backups, and its bucket alone.
 //!
-//! The generator publishes a restore point, adds records, takes the backups, begins a move between
-//! the directories, and kills the node.
+//! The generator publishes a restore point (a state in the bucket from which a cluster can be
+//! restored), adds records, takes the backups, begins a move between the directories, and kills the
+//! node.
 
 use super::contents::{self, BATCHES_PER_RUN, LOG_START, RECORDS_PER_RUN, SETTINGS, TOPIC};
 use super::declared::{self, OWNERS, SaslListener};

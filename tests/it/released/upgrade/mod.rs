@@ -120,6 +120,7 @@ impl LoadedCluster {
             cluster.get(0, "/admin/v1/upgrade").filter(|upgrade| upgrade["state"] == "finalized")
         });
         start_reclaim_pass(cluster);
+        // From finalization on, a store sorts small batches by partition, and reports the bytes.
         let has_sorter = |i| {
             let metrics = cluster.metrics(i);
             let is_zero = |name: &&str| metrics.contains(&format!("\nrookery_storage_{name} 0\n"));

@@ -1,5 +1,8 @@
 //! Compares what clients get with what was acknowledged. A difference is allowed only if the report
 //! of a `rookery salvage` has announced it.
+//!
+//! A salvage rebuilds a damaged store from what is readable. For each partition, its report lists
+//! the lost offsets, and what is uncertain, such as the log's end or the outcome of transactions.
 
 use super::workload::{GROUP_OFFSET, PLAIN_START, Records, Written, accept_jobs, latest, read};
 use crate::harness::Cluster;
@@ -77,6 +80,7 @@ fn judge_topic(topic: &str, written: &Written, served: &Records, reports: &Repor
         assert!(reports.names_loss(topic, *offset) || may_lack_marker, "{topic}@{offset} is missing: {reports:?}");
     }
     for (key, offset) in latest(served).into_iter().filter(|_| is_compacted) {
+        // A key may fall back to an older value only if a report warns of that.
         let is_from_bucket = Some(&offset) <= written.last_uploaded.get(topic)
             && reports.any(topic, |_, log| log["affected"]["has_keys_in_bucket"] == true);
         let is_reported = is_from_bucket || reports.names(topic, "keys", key);

@@ -95,7 +95,7 @@ fn await_verdict(cluster: &mut Cluster) -> NextStep {
     }
 }
 
-/// Each refusal names the option that it needs.
+/// Repeats `rookery quorum recover`, and adds the option that each refusal names.
 fn recover_quorum(cluster: &Cluster) {
     let peer = format!("--peer=127.0.0.1:{}", cluster.nodes[0].peer);
     let mut options = Vec::new();
@@ -105,6 +105,7 @@ fn recover_quorum(cluster: &Cluster) {
     }
 }
 
+/// Starts the node and runs the commands that it names, as an operator would, until it serves.
 fn follow_messages(bucket: &TestBucket, cluster: &mut Cluster, written: &Written, reports: &mut Reports) {
     for _ in 0..COMMANDS_MAX {
         bucket.launch(cluster, 0);

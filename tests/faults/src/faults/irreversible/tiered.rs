@@ -2,6 +2,8 @@
 //!
 //! The bucket is the object store of tiered storage. A periodic sweep deletes a superseded
 //! manifest, a partition's list of segments, once it is older than the restore window.
+//!
+//! Each fault has a topic of its own, and a ledger that remembers the acknowledged records.
 
 use super::ledger::Ledger;
 use super::{NO_DAMAGE, RECORD_BYTES, draw_nodes, situation};
