@@ -10,8 +10,10 @@ use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// A node with fixed responses.
 #[derive(Default)]
 pub(super) struct Fake {
+    /// Why the node is not ready.
     pub(super) reasons: Vec<String>,
     pub(super) image: Arc<MetadataImage>,
 }
@@ -87,11 +89,13 @@ pub(super) fn config(node: i32) -> AdminConfig {
     AdminConfig { node_id: NodeId(node), names, memory_bytes: 64 << 20, decompressors: Decompressors::default() }
 }
 
+/// The response of a node that is not ready for these `reasons`, or ready if there is none.
 async fn fetch(reasons: &[&str], request: &str) -> String {
     let reasons = reasons.iter().map(|r| (*r).to_owned()).collect();
     response_from(Fake { reasons, ..Fake::default() }, request).await
 }
 
+/// Serves `fake` as node 7, sends it the raw HTTP `request`, and returns the raw response.
 pub(super) async fn response_from(fake: Fake, request: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -108,10 +112,12 @@ pub(super) async fn response_from(fake: Fake, request: &str) -> String {
     reply
 }
 
+/// The text of a GET request.
 pub(super) fn get_of(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nhost: n\r\nconnection: close\r\n\r\n")
 }
 
+/// The text of a POST request. Each line of `headers` ends in CRLF.
 pub(super) fn post_of(path: &str, headers: &str, body: &str) -> String {
     format!(
         "POST {path} HTTP/1.1\r\nhost: n\r\nconnection: close\r\n{headers}content-length: {}\r\n\r\n{body}",
@@ -146,7 +152,7 @@ async fn a_client_that_accepts_only_json_can_read_errors() {
 async fn an_invalid_request_gets_a_problem_document() {
     const JSON: &str = "content-type: application/json\r\n";
     let path = "/admin/v1/quorum/remove";
-    for (request, status, part) in [
+    for (request, status, expected_text) in [
         (get_of("/nothing"), 404, "no such resource"),
         (get_of(path), 405, "does not support the method"),
         (post_of(path, "", "{\"node_id\":2}"), 415, "application/json"),
@@ -177,7 +183,7 @@ async fn an_invalid_request_gets_a_problem_document() {
     ] {
         let reply = fetch(&[], &request).await;
         assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{reply}");
-        assert!(reply.contains("application/problem+json") && reply.contains(part), "{request}\n{reply}");
+        assert!(reply.contains("application/problem+json") && reply.contains(expected_text), "{request}\n{reply}");
     }
     let reply = fetch(&[], &post_of(path, &format!("{JSON}origin: http://n\r\n"), "{\"node_id\":2}")).await;
     assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
@@ -241,7 +247,7 @@ async fn quorum_storage_and_elections_name_the_field_that_is_wrong() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2]);
     let elect = |body: &str| post_of("/admin/v1/leaders/elect", JSON, body);
-    for (request, status, part) in [
+    for (request, status, expected_text) in [
         (get_of("/admin/v1/storage?broker=9"), 404, "broker 9 is not registered"),
         (get_of("/admin/v1/storage?broker=first"), 400, "broker"),
         (get_of("/admin/v1/storage?topic=nothing"), 404, "there is no topic `nothing`"),
@@ -263,7 +269,7 @@ async fn quorum_storage_and_elections_name_the_field_that_is_wrong() {
     ] {
         let reply = response_from(Fake { image: scenario.image.clone(), ..Fake::default() }, &request).await;
         assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{request}\n{reply}");
-        assert!(reply.contains("application/problem+json") && reply.contains(part), "{request}\n{reply}");
+        assert!(reply.contains("application/problem+json") && reply.contains(expected_text), "{request}\n{reply}");
     }
 }
 

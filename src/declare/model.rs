@@ -1,4 +1,5 @@
-//! What a set of files declares, whatever their format, and the checks that both formats share.
+//! What the files of `rookery apply` declare, and the checks that Rookery's and Strimzi's formats
+//! share.
 
 use crate::fields::{Field, boolean, nearest, plain_number, quoted};
 use crate::{Place, Problem};

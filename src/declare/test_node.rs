@@ -34,7 +34,9 @@ impl TestNode {
             skipped.insert("ACLs");
         }
         users.retain(|name, user| {
-            let is_possible = user.value.as_ref().map_or(members.contains_key(name), |it| it.read().is_ok());
+            // A user without a password is kept only if it has groups.
+            let is_possible =
+                user.value.as_ref().map_or(members.contains_key(name), |password| password.read().is_ok());
             skipped.extend((!is_possible).then_some("users whose passwords are missing"));
             is_possible
         });

@@ -1,5 +1,8 @@
 //! Runs many SWIM state machines in virtual time, over a network with delays, loss and partitions.
 //! The same seed gives the same run.
+//!
+//! An *accusation* is an event that reports a node as suspect or down. A node is *lonely* when it
+//! hears from no other.
 
 use super::codec::tests::identity;
 use super::*;
@@ -60,6 +63,7 @@ impl World {
         world
     }
 
+    // A cluster whose nodes all see each other as alive.
     fn settled(seed: u64, size: i32) -> Self {
         let mut world = World::new(seed, size);
         let took = world.run_until(Duration::from_secs(30), World::everybody_is_alive);
@@ -122,6 +126,7 @@ impl World {
         self.collect(node);
     }
 
+    // Calls a node's state machine, and collects its output.
     fn on(&mut self, node: i32, act: impl FnOnce(&mut Swim, Instant)) {
         act(&mut self.nodes.get_mut(&node).expect("a running node").swim, self.now);
         self.collect(node);

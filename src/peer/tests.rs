@@ -1,4 +1,6 @@
 //! Tests of a client and a server over real loopback sockets.
+//!
+//! A *lane* is a kind of traffic between two nodes that has its own TCP connection.
 
 mod inline;
 mod releases;
@@ -20,6 +22,7 @@ use tokio::sync::{Semaphore, broadcast};
 // Far longer than any expected wait: a test that reaches it has failed.
 const LONG: Duration = Duration::from_secs(20);
 
+// The kinds of request that the test server handles.
 const ECHO: u16 = 1;
 const PARK: u16 = 2;
 const EPOCH: u16 = 3;

@@ -88,6 +88,7 @@ struct Row {
 fn rewritten(line: &str, (seed, invariant): (u64, &str)) -> String {
     let seed = seed.to_string();
     let mut cells: Vec<&str> = line.split('\t').collect();
+    // The columns are: mutations, simulation, seed, caught by, and a description.
     cells[2] = &seed;
     cells[3] = invariant;
     cells.join("\t")

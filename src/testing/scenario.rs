@@ -53,6 +53,7 @@ impl Scenario {
         scenario
     }
 
+    /// Decides a request and applies its records. Panics if the controller refuses it.
     pub fn request(&mut self, request: ControllerRequest) -> ControllerResponse {
         let decision = self.controller.decide(&self.image, &request, self.now);
         self.replay(&decision.records);
@@ -75,6 +76,7 @@ impl Scenario {
         response
     }
 
+    /// Applies records to the image, as one batch at the next offset.
     pub fn replay(&mut self, records: &[MetadataRecord]) {
         if records.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! Filtering keeps a batch's identity and its remaining records, in every codec.
+//! Filtering records out of a batch, as compaction does. In every codec, the batch keeps its
+//! offsets, its producer fields and the remaining records.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::ControlFlow;
@@ -8,7 +9,7 @@ use crate::compression::{Compression, DecompressionLimits};
 
 const LIMITS: DecompressionLimits = DecompressionLimits::of(16 << 20);
 
-/// Collects its input.
+/// A hasher that keeps its input, so that a test can see the whole key.
 #[derive(Clone, Default)]
 struct Key(Vec<u8>);
 

@@ -1,7 +1,11 @@
-//! Tests batches against another implementation, and with corrupted bytes.
+//! Tests record batches against another implementation, the `kafka-protocol` crate (the *oracle*),
+//! and with corrupted bytes.
+//!
+//! Byte positions in a batch header: base offset 0, magic 16, CRC 17, attributes 21, last offset
+//! delta 23, base timestamp 27, record count 57.
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::records as theirs;
+use kafka_protocol::records as oracle;
 use proptest::prelude::*;
 
 use super::*;
@@ -32,6 +36,7 @@ fn forged(batch: &RecordBatch, at: usize, bytes: &[u8]) -> Bytes {
     forged.freeze()
 }
 
+/// Checks the header only.
 fn produce(bytes: impl Into<Bytes>, rules: &ProduceRules) -> Result<RecordBatch, ErrorCode> {
     RecordBatch::from_produce(bytes.into(), rules).map_err(|error| error.code())
 }
@@ -52,6 +57,7 @@ fn accepted(bytes: impl Into<Bytes>) -> RecordBatch {
     batch
 }
 
+/// A record's timestamp, key, value and headers.
 type Plain = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
 
 fn records() -> impl Strategy<Value = Vec<Plain>> {
@@ -76,40 +82,40 @@ proptest! {
         let batch = build(builder);
         batch.check().expect("valid");
         let read: Vec<Record> = batch.records(LIMIT).expect("decompresses").collect::<Result<_, _>>().expect("valid");
-        let set = theirs::RecordBatchDecoder::decode(&mut batch.bytes().clone()).expect("the oracle reads it");
+        let set = oracle::RecordBatchDecoder::decode(&mut batch.bytes().clone()).expect("the oracle reads it");
         prop_assert_eq!(read.len(), records.len());
         prop_assert_eq!(set.records.len(), records.len());
-        for (n, ((ours, theirs), plain)) in read.iter().zip(&set.records).zip(&records).enumerate() {
+        for (n, ((ours, oracle), plain)) in read.iter().zip(&set.records).zip(&records).enumerate() {
             let offset = 70 + n as i64;
-            prop_assert_eq!((ours.offset, theirs.offset, theirs.sequence), (offset, offset, 5 + n as i32));
-            prop_assert_eq!((ours.timestamp, theirs.timestamp), (plain.0, plain.0));
-            prop_assert_eq!((&ours.key, &ours.value), (&theirs.key, &theirs.value));
+            prop_assert_eq!((ours.offset, oracle.offset, oracle.sequence), (offset, offset, 5 + n as i32));
+            prop_assert_eq!((ours.timestamp, oracle.timestamp), (plain.0, plain.0));
+            prop_assert_eq!((&ours.key, &ours.value), (&oracle.key, &oracle.value));
             prop_assert_eq!(ours.key.as_deref(), plain.1.as_deref());
             prop_assert_eq!(ours.value.as_deref(), plain.2.as_deref());
-            let headers: Vec<_> = theirs.headers.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
+            let headers: Vec<_> = oracle.headers.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
             let of_ours: Vec<_> = ours.headers.iter().map(|h| (h.key.as_str(), h.value.clone())).collect();
             prop_assert_eq!(of_ours, headers);
-            prop_assert_eq!((theirs.producer_id, theirs.producer_epoch, theirs.transactional), (9, 2, transactional));
+            prop_assert_eq!((oracle.producer_id, oracle.producer_epoch, oracle.transactional), (9, 2, transactional));
         }
     }
 
     #[test]
     fn the_oracles_batches_are_valid_for_us(records in records(), codec in 0u8..5) {
         let codec = [
-            theirs::Compression::None,
-            theirs::Compression::Gzip,
-            theirs::Compression::Snappy,
-            theirs::Compression::Lz4,
-            theirs::Compression::Zstd,
+            oracle::Compression::None,
+            oracle::Compression::Gzip,
+            oracle::Compression::Snappy,
+            oracle::Compression::Lz4,
+            oracle::Compression::Zstd,
         ][usize::from(codec)];
-        let set: Vec<_> = records.iter().enumerate().map(|(n, (timestamp, key, value, headers))| theirs::Record {
+        let set: Vec<_> = records.iter().enumerate().map(|(n, (timestamp, key, value, headers))| oracle::Record {
             transactional: false,
             control: false,
             delete_horizon: false,
             partition_leader_epoch: -1,
             producer_id: 3,
             producer_epoch: 0,
-            timestamp_type: theirs::TimestampType::Creation,
+            timestamp_type: oracle::TimestampType::Creation,
             offset: n as i64,
             sequence: n as i32,
             timestamp: *timestamp,
@@ -118,8 +124,8 @@ proptest! {
             headers: headers.iter().map(|(k, v)| (k.clone().into(), v.clone().map(Bytes::from))).collect(),
         }).collect();
         let mut bytes = BytesMut::new();
-        let options = theirs::RecordEncodeOptions { version: 2, compression: codec };
-        theirs::RecordBatchEncoder::encode(&mut bytes, &set, &options).expect("the oracle writes it");
+        let options = oracle::RecordEncodeOptions { version: 2, compression: codec };
+        oracle::RecordBatchEncoder::encode(&mut bytes, &set, &options).expect("the oracle writes it");
         let batch = accepted(bytes.freeze());
         for (record, plain) in batch.records(LIMIT).expect("decompresses").zip(&records) {
             let record = record.expect("valid");

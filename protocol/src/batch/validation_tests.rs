@@ -1,4 +1,6 @@
 //! Tests the validation of each record in a batch, with every compression codec.
+//!
+//! A record is *named* if the error lists its index, as `record_errors` of a Produce response does.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -39,6 +41,7 @@ fn with_header(batch: &RecordBatch, change: impl FnOnce(&mut RecordBatchHeader))
     RecordBatch::parse(sealed(&mut header, &batch.bytes()[HEADER_BYTES..]).unwrap()).unwrap()
 }
 
+/// The batch as the broker would store it with `codec`, after its validation.
 fn stored(batch: RecordBatch, codec: Compression) -> RecordBatch {
     let valid = batch.validate_records(&ProduceRules::default(), LIMITS, &mut ()).unwrap();
     let stored = valid.into_stored(codec, None, 1 << 20, LIMITS).unwrap();

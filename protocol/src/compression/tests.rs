@@ -10,9 +10,9 @@ fn text() -> Vec<u8> {
 fn every_codec_round_trips() {
     for compression in Compression::ALL {
         for plain in [text(), b"short".to_vec(), vec![]] {
-            let packed = Bytes::from(compression.compress(&plain).expect("compresses"));
-            let unpacked = compression.decompress(&packed, plain.len()).expect("decompresses");
-            assert_eq!(unpacked, plain, "{compression}");
+            let compressed_bytes = Bytes::from(compression.compress(&plain).expect("compresses"));
+            let decompressed = compression.decompress(&compressed_bytes, plain.len()).expect("decompresses");
+            assert_eq!(decompressed, plain, "{compression}");
         }
     }
 }
@@ -21,8 +21,8 @@ fn every_codec_round_trips() {
 fn a_bomb_stops_at_the_limit() {
     let bomb = vec![0; 8 << 20];
     for compression in &Compression::ALL[1..] {
-        let packed = Bytes::from(compression.compress(&bomb).expect("compresses"));
-        let result = compression.decompress(&packed, 1 << 20);
+        let compressed_bytes = Bytes::from(compression.compress(&bomb).expect("compresses"));
+        let result = compression.decompress(&compressed_bytes, 1 << 20);
         assert!(matches!(result, Err(CompressionError::TooLarge { .. })), "{compression}: {result:?}");
     }
 }
@@ -30,9 +30,9 @@ fn a_bomb_stops_at_the_limit() {
 #[test]
 fn truncated_or_garbage_input_is_an_error() {
     for compression in &Compression::ALL[1..] {
-        let mut packed = compression.compress(&text()).expect("compresses");
-        packed.truncate(packed.len() / 2);
-        let result = compression.decompress(&packed.into(), 1 << 20);
+        let mut compressed_bytes = compression.compress(&text()).expect("compresses");
+        compressed_bytes.truncate(compressed_bytes.len() / 2);
+        let result = compression.decompress(&compressed_bytes.into(), 1 << 20);
         assert!(matches!(result, Err(CompressionError::Codec { .. })), "{compression}");
         let garbage = compression.decompress(&Bytes::from_static(b"\x7f not packed at all"), 1 << 20);
         assert!(garbage.is_err(), "{compression}");

@@ -18,8 +18,10 @@ use rookery_raft::record::UserGroups;
 use rookery_security::secret::ClusterSecret;
 use std::net::IpAddr;
 
+/// Stands for the user's stored password, on which a cookie depends.
 const PASSWORD: Option<[u8; 32]> = Some([7; 32]);
 
+/// Cookies that last 1,000 ms. Each byte of `keys` stands for one key of the cluster secret.
 fn cookies(keys: &[u8]) -> Cookies {
     Cookies::new(Some(ClusterSecret::of(keys)), 1000, Default::default)
 }

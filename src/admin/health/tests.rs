@@ -1,4 +1,6 @@
 //! The cluster health checks, and the repairs that they suggest.
+//!
+//! A `Scenario` is a test cluster's metadata, and a `Scene` is one node's view of it.
 
 use super::HealthStatus::{AtRisk, Degraded, Healthy, Unavailable};
 use super::*;

@@ -1,4 +1,6 @@
 //! The last hour of traffic, latency and lag: bounded series, and sums across brokers.
+//!
+//! A *slot* is the number of a sampling interval. A broker's *neighbors* keep copies of its totals.
 
 use super::merge::{LoadSeries, Sum, TrafficSeries};
 use super::sampler::{neighbors, rates};
@@ -15,7 +17,7 @@ use uuid::Uuid;
 
 const NOW: Slot = 1_000_000;
 const HOUR: Slot = POINTS as Slot;
-const THREE: Span = Span { first: NOW, last: NOW + 2 };
+const THREE_SLOTS: Span = Span { first: NOW, last: NOW + 2 };
 
 fn topic(number: u128) -> TopicId {
     TopicId(Uuid::from_u128(number))
@@ -25,6 +27,7 @@ fn small_store(node: i32) -> Store {
     Store::new(NodeId(node), HistoryLimits { topics: 2, groups: 2, partitions: 4, offsets: 4 })
 }
 
+/// A sample with these incoming bytes, by topic number.
 fn sample(bytes_in: &[(u128, f32)]) -> Sample {
     let traffic = bytes_in.iter().map(|(number, bytes)| (topic(*number), [*bytes, 0.0, 0.0, 0.0])).collect();
     Sample { traffic, latency: [0.0; BUCKETS], lag: LagSample::default() }
@@ -39,7 +42,7 @@ fn a_skipped_slot_does_not_show_the_value_of_an_hour_ago() {
     let mut series = Series::default();
     (NOW - HOUR..=NOW).for_each(|slot| series.set(slot, [1.0]));
     series.set(NOW + 2, [2.0]);
-    assert_eq!(first_column(&series.read(THREE)), [Some(1.0), None, Some(2.0)]);
+    assert_eq!(first_column(&series.read(THREE_SLOTS)), [Some(1.0), None, Some(2.0)]);
     assert_eq!([NOW + 2 - HOUR, NOW + 3 - HOUR, NOW + 3].map(|slot| series.get(slot)), [None, Some([1.0]), None]);
 }
 
@@ -49,7 +52,7 @@ fn a_series_restarts_when_the_clock_jumps_by_hours() {
         let mut series = Series::default();
         series.set(NOW + jump, [1.0]);
         series.set(NOW + 1, [2.0]);
-        assert_eq!(first_column(&series.read(THREE)), [None, Some(2.0), None]);
+        assert_eq!(first_column(&series.read(THREE_SLOTS)), [None, Some(2.0), None]);
     }
 }
 
@@ -65,6 +68,8 @@ fn any_span_reads_at_most_an_hour() {
 #[test]
 fn a_full_table_admits_only_much_larger_series_and_drops_ended_ones() {
     let mut table = Table::new(2);
+    // Records the series `a`, `b`, … and returns the keys that are kept, and whether any is left
+    // out.
     let mut record = |slot, values: &[f32]| {
         table.record(slot, ('a'..).zip(values.iter().map(|value| [*value])));
         (table.iter().map(|(key, _)| *key).collect::<String>(), table.is_truncated)
@@ -80,18 +85,18 @@ fn a_deleted_topic_frees_its_place_for_a_smaller_one() {
     let mut store = small_store(1);
     store.record(NOW, sample(&[(1, 900.0), (2, 800.0)]), |_| true);
     store.record(NOW + 1, sample(&[(1, 900.0), (3, 5.0)]), |id| id != topic(1));
-    assert_eq!(first_column(&store.topic(topic(2), THREE)), [Some(800.0), Some(0.0), None]);
-    assert_eq!(first_column(&store.topic(topic(3), THREE)), [Some(0.0), Some(5.0), None]);
+    assert_eq!(first_column(&store.topic(topic(2), THREE_SLOTS)), [Some(800.0), Some(0.0), None]);
+    assert_eq!(first_column(&store.topic(topic(3), THREE_SLOTS)), [Some(0.0), Some(5.0), None]);
 }
 
 #[test]
 fn an_idle_topic_is_zero_and_an_evicted_one_is_unknown() {
     let mut store = small_store(1);
     store.record(NOW + 1, sample(&[(1, 5.0)]), |_| true);
-    assert_eq!(first_column(&store.topic(topic(2), THREE)), [None, Some(0.0), None]);
+    assert_eq!(first_column(&store.topic(topic(2), THREE_SLOTS)), [None, Some(0.0), None]);
     store.record(NOW + 2, sample(&[(2, 100.0), (3, 100.0)]), |_| true);
-    assert_eq!(first_column(&store.topic(topic(1), THREE)), [None; 3]);
-    assert_eq!(first_column(&store.totals(&[], THREE)[&NodeId(1)]), [None, Some(5.0), Some(200.0)]);
+    assert_eq!(first_column(&store.topic(topic(1), THREE_SLOTS)), [None; 3]);
+    assert_eq!(first_column(&store.totals(&[], THREE_SLOTS)[&NodeId(1)]), [None, Some(5.0), Some(200.0)]);
 }
 
 #[test]
@@ -100,7 +105,7 @@ fn a_topic_that_was_idle_for_an_hour_frees_its_series() {
     store.record(NOW - HOUR, sample(&[(1, 5.0)]), |_| true);
     (NOW - HOUR + 1..NOW + 3).for_each(|slot| store.record(slot, sample(&[]), |_| true));
     assert_eq!(store.topics.iter().count(), 0);
-    assert_eq!(first_column(&store.topic(topic(1), THREE)), [Some(0.0); 3]);
+    assert_eq!(first_column(&store.topic(topic(1), THREE_SLOTS)), [Some(0.0); 3]);
 }
 
 #[test]
@@ -112,10 +117,10 @@ fn a_partition_without_a_leader_leaves_a_gap_in_the_sums_of_lag() {
         sample.lag.groups.push(GroupSample { id: "g".into(), partitions: vec![(id(0), 3.0), (id(1), second)] });
         store.record(slot, sample, |_| true);
     }
-    assert_eq!(first_column(&store.groups.get(&"g".into()).unwrap().read(THREE)), [Some(7.0), None, None]);
+    assert_eq!(first_column(&store.groups.get(&"g".into()).unwrap().read(THREE_SLOTS)), [Some(7.0), None, None]);
     let healthy = store.partitions.get(&("g".into(), id(0))).unwrap();
-    assert_eq!(first_column(&healthy.read(THREE)), [Some(3.0), Some(3.0), None]);
-    assert!(store.totals(&[], THREE)[&NodeId(1)].get(1).unwrap()[LAG_AT].is_nan());
+    assert_eq!(first_column(&healthy.read(THREE_SLOTS)), [Some(3.0), Some(3.0), None]);
+    assert!(store.totals(&[], THREE_SLOTS)[&NodeId(1)].get(1).unwrap()[LAG_AT].is_nan());
 }
 
 #[test]
@@ -123,11 +128,11 @@ fn a_restarted_broker_reads_its_totals_back_from_a_neighbor() {
     let one = NodeId(1);
     let [mut before, mut neighbor, mut after] = [1, 2, 1].map(small_store);
     before.record(NOW, sample(&[(1, 5.0)]), |_| true);
-    neighbor.copy_totals(one, THREE, &before.totals(&[], THREE)[&one]);
+    neighbor.copy_totals(one, THREE_SLOTS, &before.totals(&[], THREE_SLOTS)[&one]);
     after.record(NOW + 2, sample(&[(1, 6.0)]), |_| true);
-    after.copy_totals(one, THREE, &neighbor.totals(&[one], THREE)[&one]);
-    assert_eq!(first_column(&after.totals(&[], THREE)[&one]), [Some(5.0), None, Some(6.0)]);
-    assert_eq!(first_column(&after.topic(topic(1), THREE)), [None, None, Some(6.0)]);
+    after.copy_totals(one, THREE_SLOTS, &neighbor.totals(&[one], THREE_SLOTS)[&one]);
+    assert_eq!(first_column(&after.totals(&[], THREE_SLOTS)[&one]), [Some(5.0), None, Some(6.0)]);
+    assert_eq!(first_column(&after.topic(topic(1), THREE_SLOTS)), [None, None, Some(6.0)]);
 }
 
 #[test]

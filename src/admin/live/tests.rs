@@ -5,7 +5,7 @@ use rookery_testing::scenario::Scenario;
 use serde_json::{Value, json};
 
 /// Node 1's view of three voters, of which node 3 was the controller.
-fn seen(scenario: &Scenario, down: &[i32]) -> Value {
+fn live_view(scenario: &Scenario, down: &[i32]) -> Value {
     let observation = Observation {
         offset: scenario.image.offset,
         controller: Some(NodeId(3)),
@@ -29,8 +29,8 @@ fn three_topics() -> Scenario {
 #[test]
 fn a_dead_controller_shows_before_it_is_fenced() {
     let scenario = three_topics();
-    assert_eq!(seen(&scenario, &[])["controller"], 3);
-    let live = seen(&scenario, &[3]);
+    assert_eq!(live_view(&scenario, &[])["controller"], 3);
+    let live = live_view(&scenario, &[3]);
     assert_eq!(
         json!([live["controller"], live["has_majority"], live["nodes"][2]["state"]]),
         json!([null, true, "down"])
@@ -45,7 +45,7 @@ fn a_dead_controller_shows_before_it_is_fenced() {
 fn a_fenced_broker_that_responds_is_not_down() {
     let mut scenario = three_topics();
     scenario.kill(3);
-    let node = &seen(&scenario, &[])["nodes"][2];
+    let node = &live_view(&scenario, &[])["nodes"][2];
     assert_eq!(
         json!([node["state"], node["leaders"], node["replicas"], node["out_of_sync"]]),
         json!(["fenced", 0, 3, 3])
@@ -54,6 +54,6 @@ fn a_fenced_broker_that_responds_is_not_down() {
 
 #[test]
 fn without_a_majority_unconfirmed_leaders_count_as_offline() {
-    let live = seen(&three_topics(), &[2, 3]);
+    let live = live_view(&three_topics(), &[2, 3]);
     assert_eq!(json!([live["has_majority"], live["partitions"]["offline"]["count"]]), json!([false, 3]));
 }

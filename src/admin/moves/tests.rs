@@ -88,22 +88,32 @@ async fn an_invalid_plan_is_refused_with_its_cause() {
     let mut scenario = Scenario::with_brokers(3);
     ["t", "u"].iter().for_each(|topic| scenario.create(topic, &[1, 2]));
     move_to(&mut scenario, "u", &[3, 1]);
-    let one = |topic: &str, partition: i32, replicas: &[i32]| json!({ "topic": topic, "partition": partition, "replicas": replicas });
-    let good = one("t", 0, &[2, 3]);
-    for (partitions, status, kafka_error, part) in [
-        (json!([good, one("nothing", 0, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "no topic `nothing`"),
-        (json!([good, one("t", 1, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "has no partition 1"),
-        (json!([one("t", 0, &[1, 9])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 9 is not registered"),
-        (json!([one("t", 0, &[1, 1])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 1 is named twice"),
-        (json!([one("t", 0, &[])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: a partition needs at least one replica"),
+    let assignment = |topic: &str, partition: i32, replicas: &[i32]| json!({ "topic": topic, "partition": partition, "replicas": replicas });
+    let good = assignment("t", 0, &[2, 3]);
+    for (partitions, status, kafka_error, expected_text) in [
+        (json!([good, assignment("nothing", 0, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "no topic `nothing`"),
+        (json!([good, assignment("t", 1, &[1])]), 404, "UNKNOWN_TOPIC_OR_PARTITION", "has no partition 1"),
+        (json!([assignment("t", 0, &[1, 9])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 9 is not registered"),
+        (json!([assignment("t", 0, &[1, 1])]), 400, "INVALID_REPLICA_ASSIGNMENT", "t-0: broker 1 is named twice"),
+        (
+            json!([assignment("t", 0, &[])]),
+            400,
+            "INVALID_REPLICA_ASSIGNMENT",
+            "t-0: a partition needs at least one replica",
+        ),
         (json!([good, good]), 400, "INVALID_REQUEST", "t-0 is named twice"),
-        (json!([good, one("u", 0, &[1, 2])]), 409, "REASSIGNMENT_IN_PROGRESS", "u-0 is already being reassigned"),
+        (
+            json!([good, assignment("u", 0, &[1, 2])]),
+            409,
+            "REASSIGNMENT_IN_PROGRESS",
+            "u-0 is already being reassigned",
+        ),
     ] {
         let plan = json!({ "partitions": partitions }).to_string();
         let request = post_of("/admin/v1/reassignments", "content-type: application/json\r\n", &plan);
         let problem = body(&response_from(fake(&scenario), &request).await);
         assert_eq!((&problem["status"], &problem["kafka_error"]), (&json!(status), &json!(kafka_error)), "{problem}");
-        assert!(problem["detail"].as_str().unwrap().contains(part), "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(expected_text), "{problem}");
     }
 }
 
@@ -119,7 +129,7 @@ async fn a_malformed_request_never_selects_the_whole_cluster() {
     ["t", "u"].iter().for_each(|topic| scenario.create(topic, &[1]));
     let factor = "/replication-factor";
     let short = json!({ "topic": "t", "partition": 0, "replicas": [1, 2], "log_dirs": ["any"] });
-    for (suffix, request, status, part) in [
+    for (suffix, request, status, expected_text) in [
         ("", json!({ "partitions": null }), 422, "partitions: invalid type: null"),
         ("", json!({ "partition": [] }), 422, "unknown field `partition`"),
         ("", json!([]), 422, "invalid"),
@@ -136,7 +146,7 @@ async fn a_malformed_request_never_selects_the_whole_cluster() {
     ] {
         let problem = post(&scenario, suffix, &request).await;
         assert_eq!(problem["status"], status, "{request}: {problem}");
-        assert!(problem["detail"].as_str().unwrap().contains(part), "{request}: {problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(expected_text), "{request}: {problem}");
     }
     let nothing = json!({ "moves": [], "losses": [] });
     assert_eq!(post(&scenario, "", &json!({ "partitions": [] })).await, nothing);
@@ -185,7 +195,7 @@ async fn invalid_requests_and_the_removal_of_a_broker_in_use_are_refused() {
     let mut scenario = Scenario::with_brokers(3);
     scenario.create("t", &[1, 2]);
     let json = "content-type: application/json\r\n";
-    for (request, status, part) in [
+    for (request, status, expected_text) in [
         (post_of("/admin/v1/brokers/9/drain", json, "{}"), 404, "broker 9 is not registered"),
         (post_of("/admin/v1/brokers/x/drain", json, "{}"), 400, "`x`"),
         (post_of("/admin/v1/reassignments", json, r#"{"dry":true}"#), 422, "dry"),
@@ -201,7 +211,10 @@ async fn invalid_requests_and_the_removal_of_a_broker_in_use_are_refused() {
         (get_of("/admin/v1/brokers/3").replacen("GET", "DELETE", 1), 409, "broker 3 is still running"),
     ] {
         let reply = response_from(fake(&scenario), &request).await;
-        assert!(reply.starts_with(&format!("HTTP/1.1 {status}")) && reply.contains(part), "{request}\n{reply}");
+        assert!(
+            reply.starts_with(&format!("HTTP/1.1 {status}")) && reply.contains(expected_text),
+            "{request}\n{reply}"
+        );
     }
 }
 

@@ -1,5 +1,7 @@
 //! How the *stalls* (work that keeps failing) and the findings of all nodes are merged and
 //! reported.
+//!
+//! A *finding* is a problem that a node reports. A *state* is a finding that is not a stall.
 
 use super::*;
 use crate::health::other_nodes;
@@ -96,11 +98,12 @@ async fn a_state_puts_the_cluster_at_risk_on_the_other_nodes_and_a_notice_does_n
     let scenario = Scenario::with_brokers(3);
     let expiry = Finding::new(Code::CertificateExpires, "it\nexpires").about("listener SSL");
     let sorting = Finding::new(Code::SortingBehind, "behind");
-    let responses = [(2, vec![expiry]), (3, vec![sorting])].map(|(id, it)| (NodeId(id), Some(response_with(it))));
+    let responses =
+        [(2, vec![expiry]), (3, vec![sorting])].map(|(id, findings)| (NodeId(id), Some(response_with(findings))));
     let stalls = ClusterStalls::new(scenario.image.clone(), responses.into());
     assert_eq!(checks_on(1, &stalls), [r"other nodes: AtRisk: on node 2, it\nexpires"]);
     assert_eq!(checks_on(2, &stalls), [""; 0]);
-    let listed = Vec::from_iter(stalls.findings().into_iter().map(|it| (it.node_id, it.severity)));
+    let listed = Vec::from_iter(stalls.findings().into_iter().map(|finding| (finding.node_id, finding.severity)));
     assert_eq!(listed, [(2, "at_risk".to_owned()), (3, "notice".to_owned())]);
 
     let why = stalls.explain_states(why::broker(&scenario.scene(&[]), NodeId(2)).unwrap());

@@ -1,5 +1,5 @@
-//! Tests responses that come from the metadata, and requests that are refused before they reach a
-//! broker. Tests that need brokers are in `tests/it/http.rs`.
+//! Confluent's REST API: responses that come from the metadata, and requests that are refused
+//! before they reach a broker. Tests that need brokers are in `tests/it/http.rs`.
 
 use super::super::tests::{Fake, get_of, post_of, response_from};
 use rookery_testing::scenario::Scenario;
@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 const JSON: &str = "content-type: application/json\r\n";
 
+/// A cluster with these topics on brokers 2 and 3, and the path of its v3 resource.
 fn cluster(topics: &[&str]) -> (Scenario, String) {
     let mut scenario = Scenario::with_brokers(3);
     topics.iter().for_each(|topic| scenario.create(topic, &[2, 3]));

@@ -1,4 +1,7 @@
 //! The explanations that `rookery why` gives for partitions, brokers and groups.
+//!
+//! A `Scenario` is a test cluster's metadata. Its `scene` is the view of node 1, with the given
+//! liveness of brokers in gossip.
 
 use super::*;
 use crate::backlog::Backlog;
@@ -18,6 +21,7 @@ use rookery_testing::scenario::Scenario;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The reasons of an explanation, one on each line.
 fn texts(why: &Why) -> String {
     why.because.iter().map(|reason| reason.text.as_str()).collect::<Vec<_>>().join("\n")
 }
@@ -234,7 +238,7 @@ fn create_group_topic(scenario: &mut Scenario) {
 }
 
 /// The coordinator of group `g`.
-fn led_by(scenario: &Scenario) -> NodeId {
+fn coordinator_of_group(scenario: &Scenario) -> NodeId {
     let topic = scenario.image.topics.by_name("__consumer_offsets").unwrap();
     topic.partition(partition_of("g", 4)).unwrap().leader
 }
@@ -251,7 +255,7 @@ fn a_groups_health_depends_on_whether_it_consumes_its_backlog() {
     assert!(!why.healthy && why.summary.starts_with(explanation), "{}", why.summary);
     assert_eq!(why.waiting_for.as_deref(), Some("a consumer to join"));
     assert!(explain(&scenario, lagging("Empty", &[0, 0])).healthy);
-    let follower = [1, 2, 3].into_iter().find(|id| NodeId(*id) != led_by(&scenario)).unwrap();
+    let follower = [1, 2, 3].into_iter().find(|id| NodeId(*id) != coordinator_of_group(&scenario)).unwrap();
     scenario.kill(follower);
     let why = explain(&scenario, lagging("Stable", &[3]));
     assert!(why.healthy && why.summary.starts_with("behind: it is Stable, and 3 records behind in t-0"), "{why:?}");
@@ -290,8 +294,10 @@ fn a_missing_or_rebalancing_group_and_each_coordinator_failure_are_explained() {
     assert_eq!((why.healthy, why.waiting_for.as_deref()), (false, Some("every member to rejoin")));
     // Only the coordinator knows the group's state, and it does not respond.
     let why = explain(&scenario, Err(ClientError::Interrupted("nothing came".into()))).unwrap();
-    let expected =
-        format!("its coordinator does not respond: nothing came; coordinated by broker {}: ", led_by(&scenario));
+    let expected = format!(
+        "its coordinator does not respond: nothing came; coordinated by broker {}: ",
+        coordinator_of_group(&scenario)
+    );
     assert!(!why.healthy && why.summary.starts_with(&expected), "{}", why.summary);
     for id in 1..=3 {
         scenario.kill(id);

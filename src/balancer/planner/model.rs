@@ -1,6 +1,8 @@
 //! The cluster as it will be after the running reassignments and the steps planned so far.
 //!
 //! Brokers, racks and partitions are named by their index.
+//!
+//! A partition is *held* if the balancer or an operator has reassigned it recently.
 
 use super::{BrokerChange, DiskLoad, Input, Metric, Move, Reason, Usage};
 use rookery_base::mutation::mutation;
@@ -37,7 +39,9 @@ pub(super) struct Broker {
     /// Whether it may receive replicas and leaders.
     pub receives: bool,
     pub disk: Option<DiskLoad>,
+    /// Its load now.
     pub before: Usage,
+    /// Its load after the running reassignments and the planned steps.
     pub usage: Usage,
     /// The bytes of running and planned copies to it.
     incoming: i64,
@@ -225,6 +229,8 @@ impl<'a> Model<'a> {
         self.steps.push((step.partition, reason));
     }
 
+    /// Adds (`sign` 1) or subtracts (-1) the partition's load on the brokers of its planned
+    /// replicas.
     fn count(&mut self, partition: usize, sign: i64) {
         let partition = &self.partitions[partition];
         for (slot, broker) in self.replicas[partition.replicas.clone()].iter().enumerate() {
@@ -256,6 +262,8 @@ impl<'a> Model<'a> {
                 reason,
             }
         });
+        // Steps may cancel out: keep a move only if it changes the preferred leader or adds a
+        // replica.
         moves.filter(|planned| planned.to.first() != planned.from.first() || planned.adding().count() > 0).collect()
     }
 
@@ -288,6 +296,7 @@ impl<'a> Model<'a> {
 fn brokers(input: Input<'_>) -> Vec<Broker> {
     let Input { image, load, conditions, what_if, .. } = input;
     let mut known = BTreeMap::new();
+    // A broker that is assumed to join gets an empty disk of the mean capacity.
     let capacity_bytes = load.disks.values().map(|disk| disk.capacity_bytes / load.disks.len() as u64).sum();
     let disk = (capacity_bytes > 0).then_some(DiskLoad { capacity_bytes, free_bytes: capacity_bytes });
     for (id, rack) in &what_if.joins {

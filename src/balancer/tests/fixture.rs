@@ -23,6 +23,7 @@ pub const MIB: u64 = 1 << 20;
 /// The size of every partition. One copy alone takes ten seconds.
 pub const SIZE: u64 = 100 * MIB;
 pub const RATE: u64 = 10 * MIB;
+/// In seconds.
 pub const HEAL_DELAY: u64 = 30;
 
 /// Partition `n` is the only partition of topic `t{n}`.
@@ -32,6 +33,7 @@ pub struct Cluster {
     /// Bytes produced per second, for each partition.
     pub traffic: Vec<u64>,
     pub capacity: BTreeMap<NodeId, u64>,
+    /// Brokers that report rising produce latency.
     pub strained: BTreeSet<NodeId>,
     /// Brokers that copy nothing.
     pub stuck: BTreeSet<NodeId>,
@@ -39,6 +41,7 @@ pub struct Cluster {
     pub rates: BTreeMap<NodeId, Option<u64>>,
     /// The number of moves that the controller has accepted.
     pub started: usize,
+    /// The highest number of concurrent copies to one broker.
     pub most_copies: usize,
     copied: BTreeMap<(usize, NodeId), u64>,
     polled_at: Duration,
@@ -77,6 +80,7 @@ impl Cluster {
         cluster
     }
 
+    /// Sets the cluster config `balancer.{name}`.
     pub fn set(&mut self, name: &str, value: impl ToString) {
         self.set_on(ConfigResource::cluster(), name, value);
     }
@@ -154,6 +158,8 @@ impl Cluster {
         self.engine.observe(self.scenario.image.clone(), now);
         for (n, old) in before.into_iter().enumerate() {
             let new = self.partition(n);
+            // The balancer may change an operator's reassignment only to replace brokers that are
+            // down. It never changes a leaderless partition, or shrinks an ISR below two.
             let is_operators = old.is_reassigning() && running_move(&image, self.id(n)).is_none();
             let is_down = |id: &NodeId| !image.cluster.is_active(*id);
             let is_repair = old.replicas.iter().any(|id| is_down(id) && !old.adding.contains(id))

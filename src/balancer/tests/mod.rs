@@ -1,5 +1,8 @@
 //! The balancer's behaviour over time. `rookery/simulation/cluster/balancing.rs` runs it on whole
 //! nodes.
+//!
+//! `scenario.kill` fences a broker, and `scenario.beat` sends its heartbeat, which unfences it. A
+//! *mark* is the metadata by which the balancer recognizes its own moves.
 
 mod fixture;
 mod operator;

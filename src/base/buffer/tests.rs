@@ -11,16 +11,17 @@ fn new_pool() -> &'static Pool {
     Box::leak(Box::new(Pool::new()))
 }
 
-fn filled(pool: &'static Pool, bytes: usize, mark: u8) -> Buffer {
+fn filled(pool: &'static Pool, bytes: usize, fill_byte: u8) -> Buffer {
     let mut buffer = pool.take(bytes, 1);
-    buffer.fill(mark);
+    buffer.fill(fill_byte);
     buffer
 }
 
-fn is_filled(bytes: &[u8], mark: u8) -> bool {
-    *bytes == *vec![mark; bytes.len()]
+fn is_filled(bytes: &[u8], fill_byte: u8) -> bool {
+    *bytes == *vec![fill_byte; bytes.len()]
 }
 
+/// How much of the pool's slabs is in physical memory. Bit 63 of a `pagemap` entry means present.
 fn resident_bytes(pool: &Pool) -> usize {
     let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
     let kib = maps.split_whitespace().skip_while(|word| *word != "KernelPageSize:").nth(1).unwrap();
@@ -54,7 +55,7 @@ fn buffers_keep_their_content_whatever_happens_to_the_others() {
     };
     let mut held: Vec<(u8, Buffer)> = Vec::new();
     for step in 0..3000 {
-        let mark = step as u8;
+        let fill_byte = step as u8;
         // Fills and drains by turns, so that slabs retire.
         if held.is_empty() || random(10) < [7, 1][step / 500 % 2] {
             let bytes = [random(100), random(40_000), random(3 * MIB), random(40_000)][step % 4];
@@ -62,25 +63,25 @@ fn buffers_keep_their_content_whatever_happens_to_the_others() {
             let alignment = [1, BLOCK][random(2)];
             let mut buffer = pool.take(bytes, alignment);
             assert_eq!((buffer.len(), buffer.as_ptr().addr() % alignment), (bytes, 0));
-            buffer.copy_from_slice(&vec![mark; bytes]);
-            held.push((mark, buffer));
+            buffer.copy_from_slice(&vec![fill_byte; bytes]);
+            held.push((fill_byte, buffer));
             continue;
         }
-        let (mark, mut buffer) = held.swap_remove(random(held.len()));
+        let (fill_byte, mut buffer) = held.swap_remove(random(held.len()));
         let before = buffer.len();
         match random(12) {
-            0 => held.extend([(mark, buffer.split_off(random(before + 1))), (mark, buffer)]),
+            0 => held.extend([(fill_byte, buffer.split_off(random(before + 1))), (fill_byte, buffer)]),
             1 => {
-                let added = vec![mark; random(MIB)];
+                let added = vec![fill_byte; random(MIB)];
                 buffer.grow(before + added.len());
                 buffer[before..].copy_from_slice(&added);
-                held.push((mark, buffer));
+                held.push((fill_byte, buffer));
             }
             2 if step % 10 == 0 => pool.trim(),
-            _ => assert!(is_filled(&buffer, mark), "step {step}"),
+            _ => assert!(is_filled(&buffer, fill_byte), "step {step}"),
         }
     }
-    assert!(held.iter().all(|(mark, buffer)| is_filled(buffer, *mark)));
+    assert!(held.iter().all(|(fill_byte, buffer)| is_filled(buffer, *fill_byte)));
     drop(held);
     assert!(pool.mapped().len() <= 2);
     pool.trim();

@@ -19,6 +19,7 @@ fn load(lines: &str) -> Result<ServerConfig, String> {
     load_from("node.properties", lines.replace("; ", "\n").as_bytes(), &[])
 }
 
+/// The error must name `cause`, and must not show `hunter2`, which stands for any secret.
 #[track_caller]
 fn assert_refused(loaded: Result<ServerConfig, String>, cause: &str) {
     let Err(error) = loaded else { panic!("not refused: {cause}") };
@@ -203,6 +204,7 @@ fn a_data_directory_that_was_named_literally_keeps_opening() {
     assert_eq!(load(&format!("log.dirs={}", literal.display())).unwrap().data_dir, literal);
 }
 
+/// Each expected listener is its name, its bound address and its advertised address.
 #[test]
 fn listeners_take_kafkas_forms() {
     for (lines, expected) in [

@@ -1,4 +1,6 @@
 //! Client quotas: entity precedence, shared buckets, throttle times and connection rates.
+//!
+//! Each quota is a token bucket. A client that has used more than the bucket holds is in *debt*.
 
 use super::table::BUCKETS_MAX;
 use super::*;

@@ -1,4 +1,7 @@
 //! Admission of new state near the memory limit, and fairness between its holders.
+//!
+//! A *holder* is the application to which state is attributed. The *reserves* are space above the
+//! limit for existing state and for group members.
 
 use super::*;
 
@@ -6,6 +9,7 @@ fn bytes(bytes: usize) -> StateUsage {
     StateUsage { bytes, entries: 1, offsets: 2 }
 }
 
+/// Whether `bytes` more are admitted for new state, for existing state and for a member.
 fn admitted(budget: &StateBudget, bytes: usize) -> [bool; 3] {
     [Growth::New, Growth::Existing, Growth::Member].map(|growth| budget.admit(growth, bytes, &"g"))
 }

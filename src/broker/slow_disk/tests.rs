@@ -1,4 +1,6 @@
 //! Tests the slow-disk detector with modelled sync times, on virtual time.
+//!
+//! The detector *marks* a broker whose disk is much slower than those of its peers.
 
 use super::detector::{Comparison, Host, watch};
 use std::cell::{Cell, RefCell};

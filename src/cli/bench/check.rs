@@ -179,10 +179,10 @@ mod tests {
         for depth in [Depth::Headers, Depth::Records, Depth::Stamps(RUN)] {
             let mut check = PartitionCheck::new(100);
             let (tally, runs) = read(&mut check, &batches, depth);
-            let looked = depth != Depth::Headers;
+            let is_decoded = depth != Depth::Headers;
             let own = if depth == Depth::Stamps(RUN) { 7 } else { 0 };
             assert_eq!((tally.records, tally.batches, tally.own), (7, 3, own), "{depth:?}");
-            assert_eq!(tally.user_bytes, if looked { 7 * 32 } else { 0 });
+            assert_eq!(tally.user_bytes, if is_decoded { 7 * 32 } else { 0 });
             assert!(tally.gaps + tally.damaged + tally.repeated == 0 && check.next_offset() == 107);
             assert_eq!(runs.iter().map(|run| u64::from(run.count)).sum::<u64>(), own);
         }

@@ -203,8 +203,8 @@ impl Consumer {
         for position in std::mem::take(idle) {
             match leader_of.get(&position.partition) {
                 Some(leader) => {
-                    let lane = usize::try_from(position.partition).unwrap_or(0) % self.settings.connections;
-                    groups.entry((*leader, lane)).or_default().push(position);
+                    let connection_index = usize::try_from(position.partition).unwrap_or(0) % self.settings.connections;
+                    groups.entry((*leader, connection_index)).or_default().push(position);
                 }
                 None => idle.push(position),
             }
@@ -249,14 +249,14 @@ impl Consumer {
             session = session.next(response.session_id);
             let mut trouble = Ok(());
             for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-                let place = positions.binary_search_by_key(&data.partition_index, |p| p.partition);
-                let Ok(place) = place else { continue };
+                let position_index = positions.binary_search_by_key(&data.partition_index, |p| p.partition);
+                let Ok(position_index) = position_index else { continue };
                 if let Err(error) = check(data.error_code, None) {
                     trouble = Err(error);
                     continue;
                 }
                 let records = data.records.unwrap_or_default().into_bytes();
-                take_batches(&mut positions[place], records, now, place, tally, &mut arrived)?;
+                take_batches(&mut positions[position_index], records, now, position_index, tally, &mut arrived)?;
             }
             if trouble.is_err() {
                 self.inspect(positions, arrived, tally);
@@ -340,11 +340,12 @@ impl Consumer {
         Ok(received.await.context("a fetch request timed out")??)
     }
 
+    /// Checks the batches, and adds their records to the recorder.
     fn inspect(&self, positions: &mut [Position], arrived: Vec<Arrived>, tally: &mut Tally) {
         let mut runs = Vec::new();
-        for Arrived { place, batch, before, at } in arrived {
+        for Arrived { position_index, batch, already_read, at } in arrived {
             let (records, user_bytes_before) = (tally.records, tally.user_bytes);
-            positions[place].check.inspect(&batch, before, self.settings.depth, tally, &mut runs);
+            positions[position_index].check.inspect(&batch, already_read, self.settings.depth, tally, &mut runs);
             let records = tally.records - records;
             let mut recorder = self.recorder.lock();
             match (self.settings.depth, self.settings.record_bytes) {
@@ -364,17 +365,19 @@ impl Consumer {
 
 /// A batch that waits to be inspected.
 struct Arrived {
-    place: usize,
+    position_index: usize,
     batch: RecordBatch,
-    before: u64,
+    /// How many of its first offsets were read before.
+    already_read: u64,
     at: Nanos,
 }
 
+/// Advances the position past the whole batches in `records`, and queues them in `arrived`.
 fn take_batches(
     position: &mut Position,
     records: Bytes,
     at: Nanos,
-    place: usize,
+    position_index: usize,
     tally: &mut Tally,
     arrived: &mut Vec<Arrived>,
 ) -> Result<()> {
@@ -390,8 +393,8 @@ fn take_batches(
                 );
             }
         };
-        let before = position.check.pass(&batch, tally);
-        arrived.push(Arrived { place, batch, before, at });
+        let already_read = position.check.pass(&batch, tally);
+        arrived.push(Arrived { position_index, batch, already_read, at });
     }
     Ok(())
 }

@@ -104,17 +104,17 @@ const STEP_MIN: Nanos = 100_000;
 const SLEEP_MAX: Nanos = 50_000_000;
 
 impl Pacer {
-    /// Starts the thread, which notifies `beat` whenever records of `schedule` are due.
-    pub fn start(clock: Clock, schedule: Schedule, beat: Arc<PacerSignal>) -> std::io::Result<Self> {
+    /// Starts the thread, which notifies `signal` whenever records of `schedule` are due.
+    pub fn start(clock: Clock, schedule: Schedule, signal: Arc<PacerSignal>) -> std::io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let thread = std::thread::Builder::new().name("pacer".into()).spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 let now = clock.now();
-                let next = next_beat(schedule, beat.created.load(Ordering::Relaxed), now);
+                let next = next_wake_up(schedule, signal.created.load(Ordering::Relaxed), now);
                 std::thread::sleep(Duration::from_nanos((next - now).min(SLEEP_MAX)));
                 if clock.now() >= next {
-                    beat.due.notify_one();
+                    signal.due.notify_one();
                 }
             }
         })?;
@@ -123,7 +123,7 @@ impl Pacer {
 }
 
 /// When to wake the producer next, given the records that it has created.
-fn next_beat(schedule: Schedule, created: u64, now: Nanos) -> Nanos {
+fn next_wake_up(schedule: Schedule, created: u64, now: Nanos) -> Nanos {
     let delay = now.saturating_sub(schedule.due(created));
     schedule.due(schedule.count(now)).max(now + (delay / DELAY_PER_STEP).clamp(STEP_MIN, SLEEP_MAX))
 }
@@ -168,18 +168,18 @@ mod tests {
     #[test]
     fn a_producer_that_is_behind_does_not_wake_for_every_record() {
         let (schedule, second) = (Schedule::new(0, 1000.0), 1_000_000_000);
-        assert_eq!(next_beat(schedule, 1001, second), second + 1_000_000, "in time: for the next record");
-        assert_eq!(next_beat(schedule, 0, second), second + 10_000_000, "a second behind");
+        assert_eq!(next_wake_up(schedule, 1001, second), second + 1_000_000, "in time: for the next record");
+        assert_eq!(next_wake_up(schedule, 0, second), second + 10_000_000, "a second behind");
     }
 
     #[tokio::test]
     async fn the_pacer_wakes_when_a_record_is_due() {
         let clock = Clock::start();
-        let (schedule, beat) = (Schedule::new(0, 2000.0), Arc::new(PacerSignal::default()));
-        let pacer = Pacer::start(clock, schedule, beat.clone()).unwrap();
+        let (schedule, signal) = (Schedule::new(0, 2000.0), Arc::new(PacerSignal::default()));
+        let pacer = Pacer::start(clock, schedule, signal.clone()).unwrap();
         for n in 1..=20 {
             while schedule.count(clock.now()) < n {
-                beat.due.notified().await;
+                signal.due.notified().await;
             }
         }
         drop(pacer);

@@ -250,12 +250,12 @@ mod tests {
             // In flight to each of two brokers, in order: the batch, and its response once the
             // broker has processed it.
             let mut wires: [Wire; 2] = Default::default();
-            let mut leads = 0;
+            let mut leader_index = 0;
             let (mut now, mut made, mut acknowledged) = (0, 0, 0);
             while acknowledged < 40 {
                 now += RETRY_PAUSE / 4;
-                let one = random.random_range(0..2);
-                let wire = &mut wires[one];
+                let broker = random.random_range(0..2);
+                let wire = &mut wires[broker];
                 match random.random_range(0..10) {
                     0..3 if made < 40 => {
                         add(&mut factory, &mut partition, &mut counter, random.random_range(1..4));
@@ -263,13 +263,13 @@ mod tests {
                     }
                     0..5 => {
                         if let Some(next) = partition.take(now) {
-                            wires[leads].push_back((next, None));
+                            wires[leader_index].push_back((next, None));
                         }
                     }
                     5..7 => {
-                        if let Some((sent, answer)) = wire.iter_mut().find(|(_, answer)| answer.is_none()) {
-                            *answer = Some(match random.random_range(0..10) {
-                                _ if one != leads => (ErrorCode::NotLeaderOrFollower.code(), -1),
+                        if let Some((sent, response)) = wire.iter_mut().find(|(_, response)| response.is_none()) {
+                            *response = Some(match random.random_range(0..10) {
+                                _ if broker != leader_index => (ErrorCode::NotLeaderOrFollower.code(), -1),
                                 0 => (ErrorCode::NotLeaderOrFollower.code(), -1),
                                 1 => {
                                     leader.append(&sent.batch);
@@ -296,16 +296,16 @@ mod tests {
                         // The connection breaks. Any prefix of the batches in flight may have
                         // arrived.
                         let mut arrives = true;
-                        for (sent, answer) in std::mem::take(wire) {
-                            arrives &= one == leads && random.random_bool(0.7);
-                            if arrives && answer.is_none() {
+                        for (sent, response) in std::mem::take(wire) {
+                            arrives &= broker == leader_index && random.random_bool(0.7);
+                            if arrives && response.is_none() {
                                 leader.append(&sent.batch);
                             }
                             partition.requeue(sent, now);
                         }
                     }
                     _ if random.random_ratio(1, 5) => {
-                        leads = 1 - leads;
+                        leader_index = 1 - leader_index;
                         partition.leader_changed();
                     }
                     _ => {}

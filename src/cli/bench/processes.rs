@@ -19,6 +19,7 @@ pub struct Usage {
     pub anonymous_bytes: u64,
 }
 
+/// The usage of this process.
 pub fn own() -> Result<Usage> {
     usage(std::process::id())
 }

@@ -214,6 +214,7 @@ pub struct Producer {
     recorder: Arc<Mutex<Recorder>>,
     partitions: Vec<Partition>,
     routes: Vec<Route>,
+    /// The position in `partitions` of each partition index.
     by_index: HashMap<i32, usize>,
     links: Vec<Link>,
     by_node: HashMap<(i32, usize), usize>,
@@ -221,6 +222,7 @@ pub struct Producer {
     events: mpsc::Receiver<Event>,
     events_in: mpsc::Sender<Event>,
     look_up: Arc<Notify>,
+    /// The batch that takes new records.
     open: Option<OpenBatch>,
     /// The partition that the open batch is for.
     turn: usize,
@@ -298,7 +300,7 @@ impl Producer {
     pub async fn run(
         mut self,
         plan: Plan,
-        beat: Arc<PacerSignal>,
+        pacer: Arc<PacerSignal>,
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> Result<Produced> {
@@ -314,7 +316,7 @@ impl Producer {
             }
             let allowed = if stopped { self.created } else { plan.allowed(now, self.created, self.created_before) };
             self.create_records(allowed, &plan, now)?;
-            beat.created.store(self.created, Ordering::Relaxed);
+            pacer.created.store(self.created, Ordering::Relaxed);
             // Once no further record can become due, the last batch need not linger.
             let complete = stopped
                 || plan.is_past(now)
@@ -339,7 +341,7 @@ impl Producer {
                         self.on_event(event)?;
                     }
                 }
-                () = beat.due.notified(), if plan.schedule.is_some() => {}
+                () = pacer.due.notified(), if plan.schedule.is_some() => {}
                 // A batch that has lingered and still cannot be sent waits for a response.
                 () = sleep_until(self.clock.instant(lingers.unwrap_or(0))), if lingers.is_some_and(|at| at > now) => {}
                 _ = housekeeping.tick() => self.run_periodic_checks()?,
@@ -561,7 +563,7 @@ impl Producer {
             };
             match self.partitions[at].on_response(sent, result.error_code, result.base_offset, now) {
                 Outcome::Acknowledged(batch) => acknowledged.push(batch),
-                Outcome::Retry => self.note_retry(error_name(result.error_code)),
+                Outcome::Retry => self.record_retry(error_name(result.error_code)),
                 Outcome::Refused(batch, why) => {
                     let message = result.error_message.as_deref().filter(|message| !message.is_empty());
                     let why = message.map_or(why.clone(), |message| format!("{why} ({message})"));
@@ -609,10 +611,10 @@ impl Producer {
 
     fn retry_batch(&mut self, at: usize, sent: NumberedBatch, why: &str, now: Nanos) {
         self.partitions[at].requeue(sent, now);
-        self.note_retry(why);
+        self.record_retry(why);
     }
 
-    fn note_retry(&mut self, why: &str) {
+    fn record_retry(&mut self, why: &str) {
         self.result.retried_batches += 1;
         *self.result.errors.entry(why.to_owned()).or_default() += 1;
         self.paused = true;

@@ -1,4 +1,4 @@
-//! The executor against a real controller, with failures injected into its requests.
+//! The reassignment executor against a real controller, with failures injected into its requests.
 
 use super::executor::PARTITIONS_PER_REQUEST;
 use super::*;
@@ -143,7 +143,7 @@ fn partition(topic: &str) -> TopicPartition {
     TopicPartition { topic: topic.into(), partition: 0 }
 }
 
-fn to(topic: &str, replicas: &[i32]) -> PartitionReassignment {
+fn reassignment(topic: &str, replicas: &[i32]) -> PartitionReassignment {
     PartitionReassignment {
         partition: partition(topic),
         replicas: Some(replicas.iter().copied().map(NodeId).collect()),
@@ -153,7 +153,7 @@ fn to(topic: &str, replicas: &[i32]) -> PartitionReassignment {
 /// The controller accepts `a` and refuses `b` with [`REFUSED`]. With a rollback, requests 0 and 1
 /// set the throttle, 2 starts the plan, 3 cancels it, and 4 and 5 undo the throttle.
 fn half_valid_plan() -> [PartitionReassignment; 2] {
-    [to("a", &[1, 3]), to("b", &[1, 1])]
+    [reassignment("a", &[1, 3]), reassignment("b", &[1, 1])]
 }
 
 const REFUSED: &str = "cannot reassign b-0: INVALID_REPLICA_ASSIGNMENT: refused";
@@ -163,7 +163,7 @@ const UNCHANGED: [&str; 2] = ["", ""];
 #[tokio::test]
 async fn a_plan_is_throttled_before_it_starts() {
     let cluster = TestCluster::new(None);
-    cluster.start(&[to("a", &[1, 3]), to("b", &[3, 2])], OnFailure::RollBack).await.unwrap();
+    cluster.start(&[reassignment("a", &[1, 3]), reassignment("b", &[3, 2])], OnFailure::RollBack).await.unwrap();
     assert_eq!(cluster.state(), ["a b", "3=1000 a=0:3 b=0:3"]);
     assert_eq!(*cluster.steps.lock(), [Step::Configs, Step::Configs, Step::Start, Step::Metadata]);
 }
@@ -208,7 +208,7 @@ async fn without_rollback_the_accepted_part_continues_throttled() {
 #[tokio::test]
 async fn a_rollback_keeps_the_reassignment_and_rate_of_an_earlier_plan() {
     let cluster = TestCluster::new(None);
-    let earlier = vec![to("b", &[1, 3])];
+    let earlier = vec![reassignment("b", &[1, 3])];
     Executor::new(&cluster).start(cluster.image(), earlier, NonZeroU64::new(5), OnFailure::RollBack).await.unwrap();
     cluster.start(&half_valid_plan(), OnFailure::RollBack).await.unwrap_err();
     assert_eq!(cluster.state(), ["b", "3=5 b=0:3"]);
@@ -217,9 +217,9 @@ async fn a_rollback_keeps_the_reassignment_and_rate_of_an_earlier_plan() {
 #[tokio::test]
 async fn a_rollback_covers_every_request_of_a_large_plan() {
     let cluster = TestCluster::new(None);
-    let mut plan = vec![to("a", &[1, 3])];
-    plan.extend((0..PARTITIONS_PER_REQUEST).map(|n| to(&format!("deleted{n}"), &[1])));
-    plan.push(to("b", &[1, 3]));
+    let mut plan = vec![reassignment("a", &[1, 3])];
+    plan.extend((0..PARTITIONS_PER_REQUEST).map(|n| reassignment(&format!("deleted{n}"), &[1])));
+    plan.push(reassignment("b", &[1, 3]));
     let error = Executor::new(&cluster).start(cluster.image(), plan, None, OnFailure::RollBack).await.unwrap_err();
     assert!(error.to_string().starts_with("cannot reassign deleted0-0 and 999 more: "), "{error}");
     assert_eq!(*cluster.steps.lock(), [Step::Start, Step::Start, Step::Cancel]);
@@ -229,7 +229,7 @@ async fn a_rollback_covers_every_request_of_a_large_plan() {
 #[tokio::test(start_paused = true)]
 async fn a_start_completes_after_its_caller_drops_it() {
     let cluster = TestCluster::new(None);
-    assert!(cluster.start(&[to("a", &[1, 3])], OnFailure::RollBack).now_or_never().is_none());
+    assert!(cluster.start(&[reassignment("a", &[1, 3])], OnFailure::RollBack).now_or_never().is_none());
     // The paused clock advances only when every task is idle.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.state(), A_THROTTLED);
@@ -238,7 +238,7 @@ async fn a_start_completes_after_its_caller_drops_it() {
 #[tokio::test(start_paused = true)]
 async fn lagging_metadata_is_reported_without_a_rollback() {
     let cluster = TestCluster::new(Some(Fault::Hang(3)));
-    let error = cluster.start(&[to("a", &[1, 3])], OnFailure::RollBack).await.unwrap_err();
+    let error = cluster.start(&[reassignment("a", &[1, 3])], OnFailure::RollBack).await.unwrap_err();
     assert!(matches!(error, ExecutionError::MetadataLags), "{error}");
     assert_eq!(cluster.state(), A_THROTTLED);
 }
@@ -246,7 +246,7 @@ async fn lagging_metadata_is_reported_without_a_rollback() {
 #[tokio::test]
 async fn cancel_ignores_ended_reassignments_and_keeps_the_throttle() {
     let cluster = TestCluster::new(None);
-    cluster.start(&[to("a", &[1, 3])], OnFailure::RollBack).await.unwrap();
+    cluster.start(&[reassignment("a", &[1, 3])], OnFailure::RollBack).await.unwrap();
     Executor::new(&cluster).cancel(["a", "b", "deleted"].map(partition).into()).await.unwrap();
     assert_eq!(cluster.state(), ["", "3=1000 a=0:3"]);
     assert!(cluster.steps.lock().ends_with(&[Step::Cancel, Step::Metadata]));
@@ -258,7 +258,7 @@ async fn a_running_reassignment_can_be_throttled_and_unthrottled() {
     let executor = Executor::new(&cluster);
     let error = executor.change_throttle(&cluster.image(), RATE).await.unwrap_err();
     assert!(matches!(error, ExecutionError::NoneInProgress), "{error}");
-    executor.start(cluster.image(), vec![to("a", &[1, 3])], None, OnFailure::RollBack).await.unwrap();
+    executor.start(cluster.image(), vec![reassignment("a", &[1, 3])], None, OnFailure::RollBack).await.unwrap();
     executor.change_throttle(&cluster.image(), RATE).await.unwrap();
     assert_eq!(cluster.state(), A_THROTTLED);
     executor.remove_throttle(&cluster.image()).await.unwrap();

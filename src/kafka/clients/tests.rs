@@ -1,4 +1,6 @@
 //! The table of clients on a paused clock: rates, expiry, limits and findings.
+//!
+//! A *finding* is a warning about a client's behaviour.
 
 use super::departed::ROWS_MAX;
 use super::meter::{TEXT_BYTES_MAX, client_id};
@@ -36,7 +38,7 @@ fn rows(clients: &Clients) -> Vec<ClientRow> {
     clients.report(NodeId(1), &ClientSelection::default(), &MetadataImage::empty()).clients
 }
 
-async fn pass(clients: &Clients, seconds: u64) {
+async fn advance_clock(clients: &Clients, seconds: u64) {
     tokio::time::advance(Duration::from_secs(seconds)).await;
     clients.tick();
 }
@@ -47,14 +49,14 @@ async fn a_rate_follows_the_load_and_a_departed_client_expires() {
     let connection = connect(&clients, "alice", "app");
     for second in 0..100 {
         connection.meter().request(&frame(b"other"), 1000);
-        pass(&clients, 1).await;
+        advance_clock(&clients, 1).await;
         assert!(second < 20 || rows(&clients)[0].bytes_in == 1000.0, "{second}: {:?}", rows(&clients));
     }
     drop(connection);
     assert!(matches!(&rows(&clients)[..], [row] if row.connections == 0 && row.bytes_in == 1000.0));
-    pass(&clients, 20).await;
+    advance_clock(&clients, 20).await;
     assert_eq!((rows(&clients)[0].bytes_in, rows(&clients)[0].idle_seconds), (0.0, 20));
-    pass(&clients, 600).await;
+    advance_clock(&clients, 600).await;
     assert_eq!(clients.table.lock().departed().count(), 0);
 }
 
@@ -86,14 +88,14 @@ async fn findings_spare_batching_and_slow_clients_and_end_with_their_cause() {
         produce(&connect(&clients, "bob", &format!("producer-{number}")), 1);
         produce(&connect(&clients, "bob", &format!("job-{number}")), 100);
     }
-    pass(&clients, 5).await;
+    advance_clock(&clients, 5).await;
     let causes = Vec::from_iter(clients.findings().into_iter().map(|finding| finding.cause));
     let expected = [
         r#"client "single" of user alice at 10.0.0.1 sent 4000 records in 4001 requests in the last minute"#,
         r#"client "producer-*" of user bob at 10.0.0.1 created 40 producers for 40 records in the last minute"#,
     ];
     assert_eq!(causes, expected);
-    pass(&clients, 60).await;
+    advance_clock(&clients, 60).await;
     assert!(clients.findings().is_empty());
 }
 
@@ -131,7 +133,7 @@ async fn a_failed_login_shows_no_reason_to_its_user_and_no_command_in_a_finding(
     let viewer = Some(ClientViewer { user: Some("alice".to_owned()), topics: [].into() });
     let own = clients.report(NodeId(1), &ClientSelection { viewer, ..Default::default() }, &MetadataImage::empty());
     assert_eq!(own.clients[0].last_error.as_deref(), Some("login failed"));
-    pass(&clients, 5).await;
+    advance_clock(&clients, 5).await;
     let cause = clients.findings().remove(0).cause;
     assert!(cause.starts_with(r#"client "\u0022 run \u0060rm\u0060" of user alice"#), "{cause}");
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 
+/// Sends one version of `key` and checks the response, if it is a SASL or token API.
 pub(super) async fn as_anonymous(f: &Fixture, key: ApiKey, version: i16) {
     let illegal = ErrorCode::IllegalSaslState.code();
     let not_allowed = ErrorCode::DelegationTokenRequestNotAllowed.code();

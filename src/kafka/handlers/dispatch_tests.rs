@@ -1,4 +1,7 @@
 //! The dispatcher's order, sessions and exit, observed through responses and the request log.
+//!
+//! A *session* has a connection's principal and client software. An *in-order* request is handled
+//! before the next one is read. The *exit* is the one place that logs every completed request.
 
 use super::*;
 use crate::net::{Admission, Backlog, BoundListener, ConnectionBounds, NetConfig};

@@ -4,6 +4,7 @@ use super::*;
 use rookery_protocol::batch::{HEADER_BYTES, RECORD_ERRORS_MAX, RecordBatchHeader};
 use wire::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 
+/// A broker whose topic `t` has these configs.
 fn topic_with(configs: &[(&str, &str)]) -> Fixture {
     let config = |(name, value): &(&str, &str)| MetadataRecord::Config {
         resource: ConfigResource::topic("t"),
@@ -45,6 +46,7 @@ async fn produce(f: &Fixture, batch: Bytes) -> (&'static str, Vec<i32>) {
     (ErrorCode::from_code(response.error_code).unwrap().name(), named)
 }
 
+/// ListOffsets for partition 0 of `t`. The timestamp -1 means the latest offset.
 async fn offset_at(f: &Fixture, timestamp: i64) -> i64 {
     let partitions = vec![wire::list_offsets::ListOffsetsPartition { timestamp, ..Default::default() }];
     let topics = vec![wire::list_offsets::ListOffsetsTopic { name: "t".into(), partitions }];

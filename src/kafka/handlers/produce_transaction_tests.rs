@@ -110,6 +110,7 @@ async fn without_a_coordinator_a_batch_and_those_behind_it_are_refused_until_it_
     let (f, id) = with_producer().await;
     let send =
         async |version, sequence| produce(&f, version, Some("x"), vec![transactional_batch(id, 0, sequence)]).await;
+    // Move the transaction coordinator to a broker that cannot be reached.
     let mut moved = Log(f.metadata.image());
     let topic_id = moved.0.topics.id_of("__transaction_state").unwrap();
     moved.entry(&[MetadataRecord::RemoveTopic { topic_id }]);

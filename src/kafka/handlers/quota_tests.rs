@@ -13,6 +13,7 @@ fn quota(entity: &[(&str, Option<&str>)], key: &str, value: f64) -> MetadataReco
     MetadataRecord::ClientQuota { entity: parts.collect(), key: key.into(), value: Some(value) }
 }
 
+/// A broker with this quota for the fixture's client id.
 fn limited(key: &str, value: f64) -> Fixture {
     let mut f = Fixture::start_with(vec![quota(&[("client-id", Some("me"))], key, value)]);
     let security = Security::new(&f.handlers.broker.config).unwrap();
@@ -92,6 +93,7 @@ async fn mutations_in_debt_are_refused_or_for_old_versions_throttled() {
     let delete = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
     let topics = vec![wire::create_partitions::CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None }];
     let grow = CreatePartitionsRequest { topics, ..Default::default() };
+    // The first versions that know THROTTLING_QUOTA_EXCEEDED, and those before them.
     for (older, expected) in [(0, EXCEEDED), (1, 0)] {
         assert_eq!(f.request(5 - older, &delete).await.unwrap().responses[0].error_code, expected);
         assert_eq!(f.request(3 - older, &grow).await.unwrap().results[0].error_code, expected);
@@ -127,6 +129,7 @@ async fn quota_filters_select_entities_as_in_kafka() {
         quota(&[("user", None)], "producer_byte_rate", 3.0),
         quota(&[alice], "producer_byte_rate", 4.0),
     ]);
+    // The match types are 0 for an exact name, 1 for the default entity, and 2 for any.
     let part = |kind: &str, match_type, name: Option<&str>| ComponentData {
         entity_type: kind.into(),
         match_type,

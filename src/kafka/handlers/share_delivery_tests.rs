@@ -1,4 +1,7 @@
 //! ShareFetch and ShareAcknowledge through their wire formats, and the router on one broker.
+//!
+//! The *router* makes the calls between nodes for share groups. A *receive* is a fetch over HTTP,
+//! without a share session.
 
 use super::*;
 use futures_util::future::{join_all, poll_immediate};
@@ -17,7 +20,7 @@ use wire::{ShareAcknowledgeRequest, ShareFetchRequest};
 
 const PARTITION: TopicIdPartition = TopicIdPartition { topic_id: TOPIC, partition: 0 };
 /// A topic that the other broker leads.
-const AWAY: TopicId = TopicId(Uuid::from_u128(21));
+const LED_ELSEWHERE: TopicId = TopicId(Uuid::from_u128(21));
 /// A topic whose follower is in the ISR, but never fetches.
 const UNREPLICATED: TopicId = TopicId(Uuid::from_u128(22));
 const PEER: PeerIdentity = PeerIdentity {
@@ -31,7 +34,7 @@ const PEER: PeerIdentity = PeerIdentity {
 /// A broker on which the group `g` has started at the beginning of the empty topic `t`.
 async fn start_sharing() -> (Fixture, Arc<ShareRouter>) {
     let mut records = vec![registration(OTHER, 2)];
-    records.extend(topic("away", AWAY, OTHER));
+    records.extend(topic("away", LED_ELSEWHERE, OTHER));
     records.extend(topic("dlq.t", UNREPLICATED, ME));
     let mut f = Fixture::start_with(records);
     let Handlers { broker, replicas, groups, .. } = f.handlers.clone();
@@ -163,7 +166,7 @@ async fn a_partition_error_never_names_a_leader() {
     for (topic, index, error) in [
         (TopicId::default(), 0, ErrorCode::UnknownTopicId),
         (TOPIC, 9, ErrorCode::UnknownTopicOrPartition),
-        (AWAY, 0, ErrorCode::NotLeaderOrFollower),
+        (LED_ELSEWHERE, 0, ErrorCode::NotLeaderOrFollower),
     ] {
         let expected = (error.code(), -1, 0);
         let response = f.request_after_empty(2, &share_fetch(topic, index)).await;
@@ -178,8 +181,11 @@ async fn a_partition_error_never_names_a_leader() {
 #[tokio::test]
 async fn waiting_receivers_each_get_one_record_although_another_leader_is_down() {
     let (f, router) = start_sharing().await;
-    assert!(router.receive(receive(&[AWAY], Duration::ZERO)).await.is_err(), "an outage is not an empty queue");
-    let mut receivers = Box::pin(join_all((0..8).map(|_| router.receive(receive(&[TOPIC, AWAY], LONG)))));
+    assert!(
+        router.receive(receive(&[LED_ELSEWHERE], Duration::ZERO)).await.is_err(),
+        "an outage is not an empty queue"
+    );
+    let mut receivers = Box::pin(join_all((0..8).map(|_| router.receive(receive(&[TOPIC, LED_ELSEWHERE], LONG)))));
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut receivers).await.is_err());
     produce_records(&f, 8);
     let received: Vec<_> = receivers.await.into_iter().flat_map(Result::unwrap).collect();
@@ -187,7 +193,7 @@ async fn waiting_receivers_each_get_one_record_although_another_leader_is_down()
     assert_eq!(deliveries, (0..8).map(|offset| (offset, 1)).collect());
 
     let mut receipts = [0, 1, 0, 1].map(|index| received[index].receipt);
-    receipts[1].partition.topic_id = AWAY;
+    receipts[1].partition.topic_id = LED_ELSEWHERE;
     let results =
         router.acknowledge(&client(), "g", receipts.map(|receipt| (receipt, Disposition::Accept)).into()).await;
     let errors: Vec<_> = results.into_iter().map(|result| result.err().map(|error| error.code)).collect();

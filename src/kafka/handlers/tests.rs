@@ -1,5 +1,7 @@
 //! Sends every advertised API and version in its wire format, and checks that the response can be
 //! encoded in the request's version and decoded again.
+//!
+//! The submodules share its `Fixture`: one broker, `ME`, with a fake controller.
 
 #[path = "authentication_tests.rs"]
 mod authentication_tests;
@@ -221,6 +223,7 @@ struct Fixture {
     /// Limits the producers that markers add.
     producer_budget: StateBudget,
     stalls: rookery_base::stalls::Stalls,
+    /// The API keys and versions that were sent.
     covered: Mutex<BTreeSet<(i16, i16)>>,
     _stop: DropGuard,
 }
@@ -420,6 +423,7 @@ async fn a_topic_can_be_requested_by_id_with_an_empty_name() {
 #[tokio::test]
 async fn authorized_operations_are_reported_on_request() {
     let f = Fixture::start();
+    // One bit for each ACL operation code.
     let (on_topic, on_cluster) = (0b1101_1111_1000, 0b1_1111_1010_0000);
     let named = |name: &str| wire::metadata::MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
     let request = MetadataRequest {
@@ -606,6 +610,7 @@ async fn batches_are_stored_with_the_topics_compression_type() {
     assert_eq!(records(&stored), records(&sent));
 }
 
+/// Commits the in-memory store every millisecond, so that appends become durable.
 async fn commit_on(store: Arc<MemoryStore>) {
     loop {
         store.commit();
@@ -673,6 +678,8 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
                 timestamp,
                 ..Default::default()
             };
+            // The timestamps -2, -1 and -3 select the earliest offset, the latest, and that of the
+            // highest timestamp.
             let partitions = [(0, -2), (0, -1), (0, -3), (0, 2000), (9, -1)].into_iter().map(requested).collect();
             let topics = vec![wire::list_offsets::ListOffsetsTopic { name: "t".into(), partitions }];
             let reply = f.request_after_empty(version, &ListOffsetsRequest { topics, ..Default::default() }).await;
@@ -757,6 +764,7 @@ async fn check_api(f: &Fixture, key: ApiKey, version: i16) {
             assert_eq!(reply.topics[0].partitions[0].error_code, OK);
         }
         ApiKey::DescribeConfigs => {
+            // Resource types: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
             let resource = |resource_type, name: &str| wire::describe_configs::DescribeConfigsResource {
                 resource_type,
                 resource_name: name.into(),

@@ -1,4 +1,7 @@
 //! Tests the decisions of a mirror's fetch [`Cursor`], against scripted responses.
+//!
+//! A cursor first *validates* that the local log is a prefix of the source's log, then copies. The
+//! *first copy* lasts until the partition has caught up once since it was created or resynced.
 
 use super::batches::{appendable_prefix, have_same_origin};
 use super::cursor::*;
@@ -37,6 +40,7 @@ fn local() -> LocalLog {
     LocalLog { end: 10, last_batch: Some(*batch(8, 0, b"a").header()) }
 }
 
+/// Returns a cursor that has passed validation and fetches from offset 10 next.
 fn copying() -> Cursor {
     let mut cursor = Cursor::default();
     cursor.validate(local(), SOURCE, rules(), NOW).unwrap();

@@ -1,4 +1,8 @@
 //! Tests the format, order and choice of restore points.
+//!
+//! A *restore point* is one encrypted object with the cluster's metadata and its groups' progress.
+//! Each history of the cluster has a new *era*. The *owner* is the only cluster that may write
+//! points, and the *floor* is the oldest point that is kept.
 
 use super::*;
 use crate::testing::FaultyBucket;

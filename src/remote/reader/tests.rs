@@ -1,4 +1,6 @@
 //! Tests reads of tiered partitions from an in-memory bucket, in paused time.
+//!
+//! A *pointer* is the metadata entry that names a partition's current manifest.
 
 use super::*;
 use crate::manifest::Manifest;

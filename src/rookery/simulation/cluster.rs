@@ -39,7 +39,12 @@
 //! | rollback, recovery | corruption, transactions, retention and compaction; only tests of real processes run the data directory, the peer handshake and the commands |
 //!
 //! In all of these files, `at` is a machine's index in `World::machines`, unless it indexes the
-//! producers. To *heal* the cluster is to end all its faults.
+//! producers. To *heal* the cluster is to end all its faults. A *schedule* is the function that
+//! drives one run. The *plain producers* are those of `clients`, which bypass the Kafka handlers.
+//!
+//! The cluster is *whole* when it has fully recovered. `World::pass` advances time without new
+//! faults. `Seen` counts the events that a run has covered. Times are in milliseconds, and a crash
+//! for 600,000 of them lasts until the cluster is healed.
 
 mod administration;
 pub(super) mod balancing;
@@ -105,6 +110,7 @@ struct Producer {
     id: i64,
     partition: i32,
     sequence: i32,
+    /// The value of the record that it is sending, unique in the run.
     value: u64,
     /// The number of acknowledged batches.
     acks: u64,
@@ -140,7 +146,7 @@ struct World {
     clone: Option<Machine>,
     /// Earlier states of all disks, oldest first, if this run collects them.
     disk_copies: Option<Vec<Machine>>,
-    /// A rollback was undetectable, so a replica may hold its log.
+    /// A rollback was undetectable, so a replica may *hold*: keep a diverged log and not fetch.
     may_hold: bool,
     network: Network,
     peer_delays: PeerDelays,
@@ -158,7 +164,7 @@ struct World {
     rolling: Vec<(u64, usize)>,
     corrupt_batches: Vec<CorruptBatch>,
     desired_state: DesiredState,
-    /// The next event to check.
+    /// The number of the next cluster event to check.
     events: u64,
     gossip: bool,
     /// Overrides of node settings. `{node}` stands for the node's id.
@@ -297,7 +303,7 @@ impl World {
         Ok(self.seen.clone())
     }
 
-    /// Waits until the cluster is whole and has acknowledged a new record of every producer.
+    /// Waits until the cluster has recovered and has acknowledged a new record of every producer.
     fn until_writable(&mut self) -> Result<(), Violation> {
         // The batch in flight, and one new batch.
         let target: Vec<u64> = self.producers.iter().map(|producer| producer.acks + 2).collect();
@@ -462,7 +468,8 @@ impl World {
 
     /// Runs one millisecond of a machine's disk and process.
     fn advance_machine(&mut self, at: usize) -> Result<(), Violation> {
-        // Sync occasionally even when no request is waiting for a sync.
+        // With `durability=os`, records are written without a sync. Sync them occasionally,
+        // although no request waits for it. A slow disk commits just as rarely.
         let has_unsynced_counted = self.desired_state.unsynced_counted && self.machines[at].store.unsynced() > 0;
         let is_written = has_unsynced_counted && self.chance(50);
         let commits = {

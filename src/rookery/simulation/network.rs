@@ -1,10 +1,11 @@
 //! The network between simulated nodes: connections that keep order, delay, break and hang like TCP
 //! connections, and datagrams that can be lost.
 //!
-//! As in the peer module, a connection belongs to one lane between two processes. It carries whole
-//! requests and responses. A direction that is cut holds messages until it is repaired or the
-//! connection times out. When a process ends, its connections close at once if the network can
-//! deliver the close. Each end learns about its connections through the peer module's own events.
+//! As in the peer module, a connection belongs to one lane (a kind of traffic) between two
+//! processes. It carries whole requests and responses. A direction that is cut holds messages until
+//! it is repaired or the connection times out. When a process ends, its connections close at once
+//! if the network can deliver the close. Each end learns about its connections through the peer
+//! module's own events.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -142,6 +143,7 @@ pub(super) struct End<'a> {
     pub paused: bool,
 }
 
+/// A request that has reached its target.
 pub(super) struct Arrival {
     pub to: NodeId,
     pub from: PeerIdentity,
@@ -208,6 +210,7 @@ pub(super) struct Trace {
 }
 
 impl Trace {
+    /// Adds a line to the trace.
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         let is_logged = tracing::enabled!(target: "simulation", tracing::Level::DEBUG);
         if self.lines.is_none() && !is_logged {
@@ -317,6 +320,7 @@ impl Network {
         let me = ends[&from].identity;
         let mut number = self.current.get(&(from, to, lane)).copied();
         if let Some(old) = number
+            // The sender's identity has changed, so it needs a new connection.
             && self.connections[&old].from != me
         {
             self.connections.get_mut(&old).expect("it is current").retired = true;

@@ -43,10 +43,10 @@ pub(super) const SESSION: Duration = Duration::from_secs(2);
 const CACHED_BYTES: usize = 2500;
 /// How many milliseconds an idle process may lag behind simulated time. Its timers then fire that
 /// much later, as on a busy machine.
-const BEHIND_MAX: u64 = 5;
+const LAG_MAX_MS: u64 = 5;
 /// How many milliseconds a process keeps running after an event reaches it. A task that a timer
 /// wakes at the very end of one millisecond runs in the next.
-const AWAKE: u64 = 2;
+const AWAKE_MS: u64 = 2;
 
 /// What a process starts from.
 pub(super) struct Start {
@@ -98,7 +98,7 @@ impl Process {
             began,
             started,
             ran_until: started,
-            awake: started + AWAKE,
+            awake: started + AWAKE_MS,
             clock_error_ms: 0,
             node,
             services,
@@ -126,7 +126,7 @@ impl Process {
 
     /// Advances the process if it is awake or has fallen too far behind.
     pub fn tick(&mut self, now: u64) {
-        if now <= self.awake || now >= self.ran_until + BEHIND_MAX {
+        if now <= self.awake || now >= self.ran_until + LAG_MAX_MS {
             self.run_until(now);
         }
     }
@@ -134,7 +134,7 @@ impl Process {
     /// Advances the process to `now` for an incoming event, and keeps it awake.
     pub fn wake_at(&mut self, now: u64) {
         self.run_until(now);
-        self.awake = now + AWAKE;
+        self.awake = now + AWAKE_MS;
     }
 
     /// Whether the process has run up to `now`.
@@ -155,7 +155,7 @@ impl Process {
     pub fn wake_up(&mut self, now: u64) {
         let stopped = Duration::from_millis(now - self.ran_until);
         self.with_own_clock(|| self.runtime.block_on(async { tokio::time::advance(stopped).await }));
-        (self.ran_until, self.awake) = (now, now + AWAKE);
+        (self.ran_until, self.awake) = (now, now + AWAKE_MS);
     }
 
     /// Runs `act` with the runtime, log span and wall clock of the process.

@@ -139,9 +139,14 @@ impl Model {
         // A type has vectors and tree nodes. A name has its field, two copies and tree slots.
         let of_type = |name: &String| 800 + name.len();
         let of_name = |name: &String| 200 + 2 * name.len();
-        let messages =
-            self.messages.iter().map(|it| of_type(&it.name) + it.field_names.keys().map(of_name).sum::<usize>());
-        let enums = self.enums.iter().map(|it| of_type(&it.name) + it.numbers.keys().map(of_name).sum::<usize>());
+        let messages = self
+            .messages
+            .iter()
+            .map(|message| of_type(&message.name) + message.field_names.keys().map(of_name).sum::<usize>());
+        let enums = self
+            .enums
+            .iter()
+            .map(|enum_type| of_type(&enum_type.name) + enum_type.numbers.keys().map(of_name).sum::<usize>());
         messages.chain(enums).sum()
     }
 }

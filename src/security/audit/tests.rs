@@ -1,4 +1,7 @@
 //! Tests the audit log's files: the hash chain, retention, failed writes and the queue's limits.
+//!
+//! The *head* is the hash of the last entry. An *anchor* is a head that is stored in the metadata
+//! log.
 
 use super::chain::Chain;
 use super::*;

@@ -1,5 +1,8 @@
 //! Dead letters: copies of records, references to records, and their headers.
 //! `tests/it/share_groups` writes them on real nodes.
+//!
+//! A *reference* is a dead letter without the record's key and value. A *pass* is one round of
+//! copying.
 
 use super::copy::Pass;
 use super::*;

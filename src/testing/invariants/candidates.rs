@@ -1,3 +1,5 @@
+//! The `candidates` invariant: a clean election can lose no committed record.
+
 use super::acked_durable::value_at;
 use super::{PartitionInvariants, Record, Violation};
 use rookery_raft::ids::NodeId;

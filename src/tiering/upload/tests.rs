@@ -1,5 +1,8 @@
 //! Tests uploads to tiered storage: the schedule on its own, and attempts on a real log with an
 //! in-memory bucket.
+//!
+//! A *pointer* is the metadata entry that names a partition's current manifest. The *local start*
+//! is the first offset that is still on disk.
 
 mod rollback;
 

@@ -13,6 +13,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The field names of a request or response body in the OpenAPI `document`.
 fn properties<'a>(document: &'a Value, body: &Value) -> BTreeSet<&'a str> {
     let Some(reference) = body["content"]["application/json"]["schema"]["$ref"].as_str() else {
         return BTreeSet::new();
@@ -30,6 +31,7 @@ fn every_route_has_a_row_that_lists_exactly_its_fields() {
             assert!(recording.is_some(), "add {method} {route} to admin/access/auditing/table.rs");
             let Some(Recording::Change(fields)) = recording else { continue };
             let mut request = properties(&document, &operation["requestBody"]);
+            // The path parameters count as fields too.
             request.extend(route.split(['{', '}']).skip(1).step_by(2).filter(|name| *name != "cluster_id"));
             assert_eq!(BTreeSet::from_iter(fields.request.iter().copied()), request, "{method} {route}");
             for name in fields.done.iter().chain(&fields.refused) {
@@ -53,6 +55,7 @@ async fn a_route_without_a_row_does_not_run() {
 
 #[test]
 fn the_form_of_a_body_hides_nothing_and_unlisted_fields_stay_out() {
+    // What the audit log records of a request, as `resource|detail`.
     let shown = |names: &[&str], body: &str| {
         let subject = Subject::of(names, [("broker", "1")].into_iter(), body.as_bytes())?;
         Some(format!("{}|{}", subject.resource.unwrap_or_default(), subject.detail))

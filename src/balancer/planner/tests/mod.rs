@@ -14,6 +14,8 @@ fn blocked(cause: Blocker, count: usize) -> Obstacle {
     Obstacle::Partitions { cause, count, first: TopicPartition { topic: "t".into(), partition: 0 } }
 }
 
+/// The plan of mode `heal`, which repairs replicas and racks and relieves disks, but does not
+/// balance.
 fn heal(world: &World) -> Plan {
     plan(Input { last_goal: Goal::Disk, ..world.input(&world.image()) })
 }

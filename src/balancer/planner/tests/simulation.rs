@@ -109,6 +109,7 @@ fn check(world: &World, plan: &Plan) -> Checked {
         ensure(is_urgent || !world.conditions.held.contains(&planned.partition), "operator", planned)?;
         ensure(planned.adding().all(|broker| !world.cordoned.contains(&broker)), "operator", planned)?;
     }
+    // The repair of a dead broker's replicas may fill a disk beyond its usual limit.
     let percent = if world.conditions.dead.is_empty() { 80 } else { 90 };
     for (broker, disk) in &world.load.disks {
         let copies = plan.moves.iter().filter(|planned| planned.adding().any(|added| added == *broker));

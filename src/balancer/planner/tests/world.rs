@@ -56,6 +56,7 @@ impl World {
         self.load.disks.insert(NodeId(broker), DiskLoad { capacity_bytes, free_bytes: capacity_bytes });
     }
 
+    /// Adds `count` partitions that are in sync, and led by their first replica.
     pub(super) fn add(&mut self, count: usize, replicas: &[i32], size_bytes: u64, bytes_in: u64) {
         for _ in 0..count {
             let load = PartitionLoad { size_bytes, bytes_in, bytes_out: 0 };
@@ -170,6 +171,7 @@ impl World {
         values.iter().map(|value| value / mean).collect()
     }
 
+    /// The highest of the [`ratios`](Self::ratios).
     pub(super) fn peak(&self, metric: Metric) -> f64 {
         self.ratios(metric).into_iter().fold(0.0, f64::max)
     }

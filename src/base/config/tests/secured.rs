@@ -9,6 +9,7 @@ const SASL: &str = "listeners=A://h:1,B://h:2,INTERNAL://h:3; sasl.enabled.mecha
 const OAUTH: &str = "sasl.enabled.mechanisms=OAUTHBEARER";
 const CONFLUENT: &str = "authorizer.class.name=io.confluent.kafka.security.authorizer.ConfluentServerAuthorizer";
 
+/// A directory with these files, in which `@PLAIN` stands for the PLAIN login module.
 fn files(contents: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("certs")).unwrap();
@@ -18,7 +19,8 @@ fn files(contents: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-/// Items that begin with a capital are variables, and the others are lines of the file.
+/// Items that begin with a capital are environment variables, and the others are lines of the file.
+/// `@DIR` stands for `dir`.
 fn load(dir: &TempDir, items: &str) -> Result<ServerConfig, String> {
     let items = items.replace("@DIR", dir.path().to_str().unwrap());
     let (variables, lines): (Vec<_>, Vec<_>) = items.split("; ").partition(|item| item.starts_with(char::is_uppercase));
@@ -26,6 +28,7 @@ fn load(dir: &TempDir, items: &str) -> Result<ServerConfig, String> {
     load_from("a.properties", lines.join("\n").as_bytes(), &variables)
 }
 
+/// The options of the listener's JAAS login module, as `name=value` pairs.
 fn options(settings: &Settings, listener: &str, mechanism: &str) -> String {
     let module = jaas::parse(settings.login_module(listener, mechanism).unwrap()).unwrap();
     module.options.iter().map(|(name, value)| format!("{name}={}", value.as_str())).collect::<Vec<_>>().join(" ")

@@ -1,4 +1,6 @@
-//! The invariants of chains. Most tests play the runtime's part, with the clock paused.
+//! The invariants of *chains*: tasks that are woken together and run in turn. Only the *head* is
+//! queued in the runtime, and polling it queues the first of its *tail*. Most tests play the
+//! runtime's part, with the clock paused.
 
 use super::*;
 use futures_util::FutureExt;
@@ -16,6 +18,7 @@ impl Wake for IsQueued {
     }
 }
 
+/// A chained task that the test polls, and whether the runtime would have it queued.
 struct Probe<F> {
     chained: Chained<F>,
     is_queued: Arc<IsQueued>,

@@ -1,4 +1,6 @@
 //! Ordering, back-pressure, memory and timeouts of a connection, with a handler that echoes frames.
+//!
+//! A large frame is read in *steps* of 1 MiB. The *pace* limits how long a transfer may take.
 
 use super::super::pace::{REQUEST_TIME_PER_MIB, STEP_TIME};
 use super::super::{Admission, BoundListener, ConnectionBounds, NetConfig};

@@ -1,4 +1,6 @@
 //! Logins, re-authentication, revocation and pauses, over an in-memory stream in virtual time.
+//!
+//! A *pause* is a delay before the connection reads its next request.
 
 use super::super::connection::{ConnectionLimits, run_secured};
 use super::super::{Backlog, Handled, Reply};

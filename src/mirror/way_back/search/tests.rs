@@ -1,6 +1,8 @@
 //! Tests the translation of group offsets for a mirror's return. Each test copies random logs back
 //! to their source, translates every offset, and compares the result with the offset at which each
 //! record was written.
+//!
+//! A *return* produces the records that were written since the switch back to the source cluster.
 
 use super::super::checkpoint::{Checkpoint, Lookup};
 use super::*;

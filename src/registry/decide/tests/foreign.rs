@@ -3,6 +3,7 @@
 use super::*;
 
 impl Fixture {
+    /// Appends a record as another registry implementation would write it.
     fn foreign(&mut self, key: Value, value: Value) {
         self.append(Record { key: key.to_string().into(), value: Some(value.to_string().into()) });
     }
@@ -126,7 +127,8 @@ fn a_text_that_another_registry_has_reordered_keeps_its_id() {
             r#"syntax = "proto3"; message M { bool b = 2; oneof o { bool a = 1; } }"#,
         ),
     ] {
-        let [sent, stored] = [sent, stored].map(|it| SchemaBody { schema_type: Some(format.to_owned()), ..text(it) });
+        let [sent, stored] =
+            [sent, stored].map(|schema| SchemaBody { schema_type: Some(format.to_owned()), ..text(schema) });
         let mut adopted = Fixture::new();
         adopted.foreign_version(json!({}), entry("a", 1, 7, stored.clone()));
         adopted.conditions.id_epoch = Uuid::from_u128(1);

@@ -17,6 +17,7 @@ fn fill(registry: &mut Fixture, grow: Growth) {
     assert_eq!((0..2000).find_map(|number| grow(registry, number).err()), Some(Code::NotPermitted));
 }
 
+/// Registers a schema under `subject`, then hard-deletes the subject.
 fn churn(registry: &mut Fixture, subject: &str, number: i32) -> Result<(), Code> {
     registry.register(subject, avro(number)).map(|_| registry.purge(subject))
 }

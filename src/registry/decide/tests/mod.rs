@@ -1,4 +1,10 @@
 //! The fixture for the schema registry's tests: it decides requests and replays an in-memory log.
+//!
+//! Terms that the tests use:
+//! - The *catalog* is the in-memory state that results from replaying the log.
+//! - A *pin* is a record, written before a hard deletion, that keeps an id bound to its schema.
+//! - A *marker* is the first write in an id epoch. It skips the ids that may have been lost.
+//! - The *reserve* is the last eighth of `schema.registry.max.bytes`.
 
 mod behaviour;
 mod deadline;
@@ -59,6 +65,7 @@ fn referencing(subject: &str, version: i32) -> SchemaBody {
     SchemaBody { references, ..text(r#"{"type":"record","name":"Outer","fields":[{"name":"r","type":"R"}]}"#) }
 }
 
+/// Returns `body` with its subject, version and id set.
 fn entry(subject: &str, version: i32, id: i32, body: SchemaBody) -> SchemaBody {
     SchemaBody { subject: Some(subject.to_owned()), version: Some(version), id: Some(id), ..body }
 }
@@ -115,6 +122,7 @@ impl Fixture {
         self.change(Change::DeleteSubject { subject: Subject::parse(subject), permanent }).map(drop)
     }
 
+    /// Soft-deletes and then hard-deletes `subject`.
     fn purge(&mut self, subject: &str) {
         self.delete(subject, false).unwrap();
         self.delete(subject, true).unwrap();

@@ -16,6 +16,7 @@ fn all_versions(catalog: &Catalog) -> Vec<StoredVersion> {
     subjects.flat_map(|subject| state.versions(subject, Deleted::Include).unwrap()).cloned().collect()
 }
 
+/// Returns the observable state of `catalog`, so that two catalogs can be compared.
 fn observe(catalog: &Catalog, conditions: &Conditions) -> Value {
     let versions = all_versions(catalog);
     let state = catalog.read();

@@ -1,4 +1,6 @@
-//! The balancer on whole nodes. Partitions have two replicas, so that one broker is spare.
+//! The balancer in the cluster simulation: healing, which rebuilds a dead broker's replicas
+//! elsewhere, and maintenance mode. For healing, partitions have two replicas, so that one broker
+//! is spare.
 
 use super::faults::Fault;
 use super::{FAULT_PERIOD, PARTITIONS, Seen, Violation, World, run_world};
@@ -37,7 +39,7 @@ impl World {
     }
 
     fn run_healing(&mut self, victim: usize) -> Result<Seen, Violation> {
-        // The partitions get more than this rate, and each fetch has a few records.
+        // The producers write faster than this throttle, and each fetch has only a few records.
         self.settings.extend([("balancer.bytes.per.second", "3000"), ("replica.fetch.max.bytes", "1024")]);
         let survivor = (victim + 1) % 3;
         self.let_one_replica_do();

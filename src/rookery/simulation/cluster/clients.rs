@@ -1,5 +1,7 @@
 //! Idempotent producers with acks=all and one batch in flight. A request that gets no response has
 //! an unknown outcome and is retried.
+//!
+//! They append to a leader's replica directly, without the Kafka handlers.
 
 use super::machine::Machine;
 use super::{NODES, PRODUCERS, ProducerState, World, incarnation_of};
@@ -15,6 +17,7 @@ use rookery_testing::invariants::{Record, Violation};
 use std::time::Duration;
 
 impl World {
+    /// Advances the producer with index `at` by one millisecond.
     pub(super) fn produce(&mut self, at: usize) -> Result<(), Violation> {
         let Some(topic_id) = self.topic else { return Ok(()) };
         let producer = &mut self.producers[at];
@@ -55,7 +58,7 @@ impl World {
         producer.state = ProducerState::Idle { not_before: self.now + pause };
         // There may be no leader.
         let Some(machine) = self.machines.iter_mut().find(|m| m.id == to) else { return Ok(()) };
-        let running = machine.running_since;
+        let running_since = machine.running_since;
         let Some(process) = machine.running() else { return Ok(()) };
         process.wake_at(self.now);
         let Some(partition) = process.replicas().and_then(|replicas| replicas.partition(id)) else { return Ok(()) };
@@ -99,9 +102,10 @@ impl World {
             return Ok(());
         }
         let epoch = process.identity().broker_epoch;
-        // A fence, the lease, and a second for an election of the controller.
+        // How long a fenced leader may still accept records: its lease, and a second for an
+        // election of the controller.
         let lease = SESSION + Duration::from_secs(1);
-        let times = (Duration::from_millis(running), Duration::from_millis(self.now));
+        let times = (Duration::from_millis(running_since), Duration::from_millis(self.now));
         self.fenced.took_a_record(to, epoch, times, lease)
     }
 
@@ -116,6 +120,7 @@ impl World {
         self.next_value += 1;
     }
 
+    /// Reports the record to the invariants, with the number of disks that have or had it.
     fn acknowledged(
         &mut self,
         at: usize,

@@ -1,5 +1,7 @@
 //! Short runs that lead straight to a rare state. Each catches its mutation with almost any seed,
 //! so a change in the order of tasks does not start a long search.
+//!
+//! A *mutation* is a deliberate bug that a simulation must detect.
 
 use super::{ProducerState, Seen, Violation, World, run_world};
 use rookery_testing::{every_seed, seeds};
@@ -73,6 +75,7 @@ pub(crate) fn gap_at_deposed_leader(seed: u64) -> Result<Seen, Violation> {
     })
 }
 
+/// Runs `steps` on a healthy cluster, then ends all faults and checks the final state.
 fn directed(seed: u64, steps: impl FnOnce(&mut World) -> Result<(), Violation>) -> Result<Seen, Violation> {
     let schedule = |world: &mut World| {
         world.until_healthy()?;
@@ -84,6 +87,7 @@ fn directed(seed: u64, steps: impl FnOnce(&mut World) -> Result<(), Violation>) 
 }
 
 impl World {
+    /// The producers give up their pending requests, and send nothing before this time.
     pub(super) fn hold_producers(&mut self, not_before: u64) {
         self.producers.iter_mut().for_each(|producer| producer.state = ProducerState::Idle { not_before });
     }

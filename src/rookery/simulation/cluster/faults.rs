@@ -57,7 +57,7 @@ pub(super) enum Fault {
     Move,
     /// An operator removes a voter and adds it again. It also has its own schedule.
     Vote,
-    /// An operator switches whether records count before they are synced. It also has its own
+    /// An operator switches whether records are acknowledged before they are synced. It has its own
     /// schedule.
     Durability,
 }
@@ -101,6 +101,7 @@ impl World {
         self.fault_kinds = Fault::ALL.into_iter().filter(is_enabled).collect();
     }
 
+    /// Injects one fault of the run's kinds, at a random machine and for a random time.
     pub(super) fn fault(&mut self) {
         self.tiered.iter_mut().for_each(|tiered| tiered.faults.begin());
         let Some(fault) = self.fault_kinds.choose(&mut self.rng).copied() else { return };
@@ -111,7 +112,7 @@ impl World {
         match fault {
             Fault::Crash => self.crash(at, duration_ms),
             Fault::Pause => self.pause(at, until),
-            // Longer than a fence and the lease after it.
+            // Twice as long, so that it can outlast the broker's fencing and its lease.
             Fault::Isolate => self.isolate(at, until + duration_ms, (true, true)),
             Fault::OneWay => {
                 let way = if self.chance(50) { (true, false) } else { (false, true) };
@@ -179,13 +180,13 @@ impl World {
         machine.store.reopen().expect("reopens");
         machine.quorum_disk.crash();
         self.network.trace.note(|| format!("{} crash {} kept {kept}", self.now, machine.id));
-        self.ended(at, down_for);
+        self.record_exit(at, down_for);
         if self.desired_state.unsynced_counted {
             self.machines[at].lose_unsynced();
         }
     }
 
-    fn ended(&mut self, at: usize, down_for: u64) {
+    fn record_exit(&mut self, at: usize, down_for: u64) {
         let machine = &mut self.machines[at];
         machine.left = durable(&machine.store);
         (machine.stopped, machine.resumes, machine.starts) = (None, None, self.now + down_for);
@@ -218,7 +219,7 @@ impl World {
         process.close();
         machine.quorum_disk.crash();
         machine.store.reopen().expect("reopens");
-        self.ended(at, down_for);
+        self.record_exit(at, down_for);
     }
 
     // ---- the network ----
@@ -243,6 +244,7 @@ impl World {
         self.link_fault_ends.push(until);
     }
 
+    /// Cuts the metadata quorum's traffic on all links.
     pub(super) fn stop_votes(&mut self, until: u64) {
         self.seen.add("no_quorum");
         for (from, to) in self.pairs() {
@@ -266,6 +268,7 @@ impl World {
         self.link_fault_ends.push(until);
     }
 
+    /// Repairs all links and slow disks once the last of these faults has ended.
     pub(super) fn repair_links(&mut self) {
         let before = self.link_fault_ends.len();
         self.link_fault_ends.retain(|until| *until > self.now);
@@ -349,14 +352,15 @@ impl World {
         let stored = |at: usize, batch: &CorruptBatch| machines[at].store.stored_batch(batch.id, batch.offset);
         // A batch is intact if another machine has the same bytes. After an unclean election it may
         // be a different record from the original.
-        let is_intact = |batch: &CorruptBatch, here: &Bytes| {
-            (0..machines.len()).any(|at| at != batch.at && stored(at, batch).as_ref() == Some(here))
+        let is_intact = |batch: &CorruptBatch, stored_bytes: &Bytes| {
+            (0..machines.len()).any(|at| at != batch.at && stored(at, batch).as_ref() == Some(stored_bytes))
         };
-        let (corrupt_batches, over): (Vec<CorruptBatch>, Vec<CorruptBatch>) = std::mem::take(&mut self.corrupt_batches)
-            .into_iter()
-            .partition(|batch| stored(batch.at, batch).is_some_and(|here| !is_intact(batch, &here)));
+        let (corrupt_batches, repaired): (Vec<CorruptBatch>, Vec<CorruptBatch>) =
+            std::mem::take(&mut self.corrupt_batches).into_iter().partition(|batch| {
+                stored(batch.at, batch).is_some_and(|stored_bytes| !is_intact(batch, &stored_bytes))
+            });
         self.corrupt_batches = corrupt_batches;
-        for batch in over {
+        for batch in repaired {
             self.seen.add("corruption_repaired");
             self.machines[batch.at].drop_log_view(batch.id);
         }
@@ -449,12 +453,14 @@ impl World {
         }
     }
 
+    /// Begins the controlled shutdowns of a rolling restart that are due.
     pub(super) fn leave_in_turn(&mut self) {
         let due: Vec<usize> = self.rolling.iter().filter(|(when, _)| *when <= self.now).map(|(_, at)| *at).collect();
         self.rolling.retain(|(when, _)| *when > self.now);
         due.into_iter().for_each(|at| self.leave(at));
     }
 
+    /// Ends all faults, and lets stopped machines start or resume.
     pub(super) fn heal(&mut self) {
         self.network.trace.note(|| format!("{} healed", self.now));
         self.network.repair();

@@ -2,6 +2,10 @@
 //!
 //! Each has a topic of its own, whose [`Ledger`] accounts for every acknowledged record. The plain
 //! producers write before and after the situation. Every run ends with three replicas in sync.
+//!
+//! A replica that has records which its leader lacks either *saves* them to a file and truncates,
+//! or *holds*: it keeps its log and stops fetching until an operator elects a side. The *restore
+//! window* is the time for which the bucket keeps restore points and their objects.
 
 mod ledger;
 
@@ -229,10 +233,13 @@ impl World {
     }
 }
 
+/// The keys of the ledger's objects of this kind.
 fn objects(bucket: &FaultyBucket, ledger: &Ledger, kind: ObjectKind) -> Vec<String> {
     let mut found = paused_runtime().block_on(bucket.keys());
     let folder = keys::folder(ledger.id);
-    found.retain(|key| key.starts_with(&folder) && keys::parse_object(key).is_some_and(|(_, its)| its == kind));
+    found.retain(|key| {
+        key.starts_with(&folder) && keys::parse_object(key).is_some_and(|(_, object_kind)| object_kind == kind)
+    });
     found
 }
 

@@ -5,6 +5,9 @@
 //! | `stall` | every partition acknowledges a write at least every 2 s |
 //! | `stale_leader` | a broker that has lost its lease does not name itself as leader |
 //! | `flapping` | after one reaction, no ISR, leader or controller changes while the cut lasts |
+//!
+//! A leader's *lease* is the time for which it may serve without confirmation from its followers or
+//! the controller.
 
 mod follower_reads;
 mod producer;
@@ -24,7 +27,7 @@ const TOPIC: &str = "links";
 const STALL_MAX_MS: u64 = 2_000;
 /// How long a cut lasts: long enough for the link's connections to time out.
 const CUT_MS: u64 = 7_000;
-/// The directions (from, to) that each case cuts. Machine 0 is the controller.
+/// The directions (from, to) that each case cuts. Machines are numbered from the controller.
 const CUTS: [&[(usize, usize)]; 7] = [
     &[(1, 0), (0, 1), (1, 2), (2, 1)],
     &[(0, 1), (1, 0), (0, 2), (2, 0)],
@@ -119,6 +122,7 @@ impl World {
         self.pass(1_850)?;
         self.heal();
         self.pass(3_000)?;
+        // The cut must change an ISR, unless there is no controller to change it.
         require((before == self.partition_epochs()) == without_quorum, "flapping", || self.describe())?;
         self.until(2_000, "full ISRs", |world| world.all_partitions(|p| p.isr.len() == NODES as usize))?;
         self.heal_and_check()

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 
 pub(super) struct Machine {
     pub id: NodeId,
+    /// The id of its data directory.
     pub directory: u128,
     pub store: Arc<MemoryStore>,
     pub quorum_disk: MemoryDisk,
@@ -41,7 +42,7 @@ pub(super) struct Machine {
     pub lost_under: Option<BrokerEpoch>,
     /// Its disks are from an earlier time, so it may be in an ELR without all committed records.
     pub is_rolled_back: bool,
-    /// Its logs, while the quorum lacks metadata that it has acted on.
+    /// Its logs, which must not change while the quorum lacks metadata that it has acted on.
     pub kept_out: Option<BTreeMap<TopicIdPartition, Vec<Record>>>,
     /// Its vote, as the operator sees it.
     pub voting: Voting,

@@ -4,8 +4,13 @@
 //! |---|---|
 //! | `pair` | advances both worlds, connects them, and crashes nodes in each state of the topic |
 //! | `applications` | an idempotent producer, a transactional one, and a group's consumer |
-//! | `way_back` | lets a return pass the idle group, and rewinds the group |
+//! | `way_back` | rewinds the idle consumer group during a return |
 //! | `checks` | compares replicas, visible records and group offsets |
+//!
+//! A topic *switches* when it stops copying and becomes writable on the target. A *promotion* is a
+//! planned switch, and a *failover* one without the source. A *return* produces the records since
+//! the switch back to the source. A *reversal* mirrors the topic the other way, and *adopts* the
+//! old source's copy up to the switch offsets.
 
 mod applications;
 mod checks;
@@ -104,6 +109,7 @@ impl ClusterPair<'_> {
         self.until_state("mirroring")
     }
 
+    /// Repeats an operator's action until the topic's state changes.
     fn act(&mut self, action: MirrorAction) -> Result<(), Violation> {
         let before = self.state;
         // A resync of the whole mirror applies only to stopped topics.
@@ -179,6 +185,7 @@ impl ClusterPair<'_> {
         })
     }
 
+    /// Stops the clients, checks both clusters, and starts the clients on the other one.
     fn move_clients(&mut self, cutover: Cutover) -> Result<(), Violation> {
         self.stop_clients()?;
         self.check_cutover(cutover)?;

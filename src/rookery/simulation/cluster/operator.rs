@@ -103,6 +103,7 @@ impl World {
             // needs a majority of the old voters.
             Voting::Without if votes && voters.iter().filter(|voter| voter.id.node_id == me.node_id).count() > 1 => {}
             Voting::Without if votes => machine.voting = Voting::Votes,
+            // Only its wiped directory is listed, which the node must replace by itself.
             Voting::Without if voters.iter().any(|voter| voter.id.node_id == me.node_id) => {}
             Voting::Without if self.now.is_multiple_of(200) => {
                 let Some(process) = machine.process.as_mut() else { return };
@@ -158,8 +159,8 @@ impl World {
         (self.desired_state.min_insync, self.desired_state.least_insync) = (1, 1);
     }
 
-    /// Usually lets records count before they are synced. If every replica that had them then loses
-    /// power, an election may lose some.
+    /// Usually sets `durability=os`, which needs no sync. If every replica of a record then loses
+    /// power, an election may lose it.
     pub(super) fn request_durability(&mut self) {
         self.seen.add("durability_changes");
         let os = self.chance(70);

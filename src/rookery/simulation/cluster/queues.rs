@@ -34,10 +34,12 @@ const ROLES: [(&str, &str); 3] = [
     (GROUP_METADATA_TOPIC, "failed_coordinators"),
     (DEAD_LETTERS, "failed_dead_letter_leaders"),
 ];
-/// How many brokers after the coordinator the partition's leader and the dead-letter leader are.
+/// The brokers of the partition's leader and of the dead-letter leader, as distances from the
+/// coordinator's broker.
 const PLACEMENTS: [[i32; 2]; 5] = [[1, 2], [0, 1], [0, 0], [1, 1], [1, 0]];
 
 impl World {
+    /// `variant` selects the placement of the roles, and whether the group is ordered.
     pub(super) fn run_queue(&mut self, variant: u64) -> Result<Seen, Violation> {
         REWRITE_EAGERLY.set(true);
         self.producers.clear();
@@ -160,6 +162,8 @@ impl World {
         duration
     }
 
+    /// Runs until some more records are delivered, for at most two seconds, and then a little
+    /// longer.
     fn await_deliveries(&mut self, workload: &mut Workload) -> Result<(), Violation> {
         let target = workload.shared.borrow().queue.deliveries.len() + self.rng.random_range(10..30);
         let deadline = self.now + 2_000;

@@ -8,6 +8,9 @@
 //!
 //! The invariants start over with each new history. Every record that was acknowledged in an old
 //! one, and was still on some disk, must end in the log or in a saved tail.
+//!
+//! A replica *holds* when it has committed records that its leader lacks: it keeps its log and
+//! stops fetching. A *saved tail* is a file with the records that a replica has cut from its log.
 
 use super::machine::{Machine, durable};
 use super::{HEALED_WITHIN, Seen, Violation, World, run_world};
@@ -52,7 +55,7 @@ impl World {
         self.machines[lagging].disk_hangs_until = u64::MAX;
         self.until_writable_without(lagging)?;
         let earlier = self.machines[rolled_back].copy();
-        // In the longer time, a stored high watermark covers records that the copy lacks.
+        // After the longer wait, a stored high watermark covers records that the copy lacks.
         self.pass(if seed % 3 == 2 { 300 } else { 6_000 })?;
         // If its queued writes survived the crash, they would reveal the rollback.
         self.machines[lagging].store.crash(0);
@@ -122,6 +125,7 @@ impl World {
         Ok(seen)
     }
 
+    /// The indexes of the three machines, in random order.
     pub(super) fn draw_machines(&mut self) -> [usize; 3] {
         let first = self.rng.random_range(0..3);
         let step = self.rng.random_range(1..3);
@@ -217,6 +221,7 @@ impl World {
         records
     }
 
+    /// Ends a run, and checks that every record of `owed` is in a log or a saved tail.
     pub(super) fn end_with(&mut self, owed: &Owed) -> Result<Seen, Violation> {
         self.until_writable()?;
         owed.iter().try_for_each(|(id, acked)| acked.all_kept(&self.stored_records(*id)))?;

@@ -6,6 +6,8 @@
 //! | [`older_metadata`] | no broker serves or deletes a log until the newer metadata returns |
 //!
 //! Every run ends with all voters, a leader and a full ISR for each partition, and new writes.
+//!
+//! The *complete* node is one whose disk was not rolled back.
 
 use super::faults::Fault;
 use super::machine::{Machine, durable};
@@ -142,6 +144,7 @@ impl World {
         self.until(20_000, "three brokers", |world| world.creating.is_some())?;
         let mut others: Vec<Machine> = self.machines.iter().map(Machine::copy).collect();
         self.until_writable()?;
+        // Swap in the older metadata logs, and then the newer ones again.
         for is_older in [true, false] {
             self.crash_all();
             for (machine, other) in self.machines.iter_mut().zip(&mut others) {

@@ -69,6 +69,7 @@ const NO_QUORUM: u64 = 15_000;
 const ACK_WITHIN: u64 = 1_000;
 
 impl World {
+    /// Advances the cluster without new faults.
     pub(super) fn pass(&mut self, millis: u64) -> Result<(), Violation> {
         (0..millis).try_for_each(|_| self.tick(false))
     }
@@ -131,6 +132,7 @@ impl World {
         self.heal_and_check()
     }
 
+    /// Ends all faults, waits for the recovery, and checks the final logs.
     pub(super) fn heal_and_check(&mut self) -> Result<Seen, Violation> {
         self.heal();
         self.until(HEALED_WITHIN, "everything whole again", World::is_whole)?;
@@ -168,6 +170,7 @@ impl World {
         self.pass(settling)?;
         self.stop_votes(u64::MAX);
         let end = self.now + NO_QUORUM;
+        // Each producer's current value, and since when. An acknowledgement changes the value.
         let mut last: Vec<(u64, u64)> = self.producers.iter().map(|producer| (producer.value, self.now)).collect();
         while self.now < end {
             self.tick(false)?;

@@ -1,6 +1,9 @@
 //! Runs of the schema registry, while the cleaner compacts `_schemas`. `clients` has the checks.
 //!
 //! Each run ends with a registration through every node, and with the same catalog on all of them.
+//!
+//! The *catalog* is a node's schemas in memory. The *writer* is the leader of `_schemas`. At a
+//! *barrier*, a node catches up with the writer before it responds.
 
 mod clients;
 
@@ -97,6 +100,7 @@ impl<'a> Run<'a> {
         (0..3).for_each(|at| self.world.crash(at, 10));
         let model = self.model.clone();
         let seen = self.finish()?;
+        // The registry skips a range of ids only after it may have lost records.
         match model.lock().acknowledged.keys().map(|(_, _, id)| *id).max() {
             Some(id @ 100_000..) => Err(Violation::new("schema_id", format!("ids jumped to {id} without a loss"))),
             _ => Ok(seen),
@@ -122,13 +126,13 @@ impl<'a> Run<'a> {
         let backup: Vec<Machine> = self.world.machines.iter().map(Machine::copy).collect();
         self.write(lagging, Stage::Live)?;
         for _ in 0..2 {
-            // The ranges of two restores are one id apart for each second between them.
+            // After a restore, the first new id depends on the time in seconds.
             self.world.pass(1_000)?;
             backup.iter().enumerate().for_each(|(at, machine)| self.restore(at, machine.copy()));
             self.world.end_history();
             self.continue_from(&kept)?;
         }
-        // Unlike those losses, this makes running nodes reload.
+        // Unlike the losses above, skipping ids makes running nodes reload their catalogs.
         self.request(0, |client| async move { client.registry.skip_ids().await.ok() })?;
         self.finish()
     }

@@ -64,7 +64,7 @@ enum Silence {
 
 /// Virtual milliseconds from the moment the controller, or another node, goes silent until every
 /// partition has a new leader that serves requests.
-fn gap(seed: u64, silence: Silence, of_controller: bool) -> u64 {
+fn failover_ms(seed: u64, silence: Silence, of_controller: bool) -> u64 {
     inline::turn_on();
     seed_thread(Some(seed));
     let mut world = World::new(seed);
@@ -90,28 +90,29 @@ fn gap(seed: u64, silence: Silence, of_controller: bool) -> u64 {
         w.partitions.keys().all(serves)
     };
     world.until(15_000, "leaders without the silent node", served).expect("two of three go on");
-    let gap = world.now - since;
+    let failover_ms = world.now - since;
     world.machines.iter_mut().filter_map(|m| m.process.take()).for_each(Process::end);
     seed_thread(None);
-    gap
+    failover_ms
 }
 
 #[test]
 fn a_controller_that_falls_silent_is_replaced_and_fenced_within_a_second() {
     for silence in [Silence::Stopped, Silence::CutOff, Silence::Killed] {
-        let mut gaps = every_seed(seeds(12, 20), |seed| Ok(gap(seed, silence, true)));
-        gaps.sort_unstable();
-        let (median, worst) = (gaps[gaps.len() / 2], gaps[gaps.len() - 1]);
-        println!("{silence:?}: {gaps:?}");
+        let mut failover_times = every_seed(seeds(12, 20), |seed| Ok(failover_ms(seed, silence, true)));
+        failover_times.sort_unstable();
+        let (median, worst) = (failover_times[failover_times.len() / 2], failover_times[failover_times.len() - 1]);
+        println!("{silence:?}: {failover_times:?}");
         let (typical, longest) = if matches!(silence, Silence::Killed) { (500, 600) } else { (700, 1000) };
-        assert!(median <= typical && worst <= longest, "{silence:?}: {gaps:?}");
+        assert!(median <= typical && worst <= longest, "{silence:?}: {failover_times:?}");
     }
 }
 
 #[test]
 fn a_disk_that_hangs_loses_its_leaderships_within_two_seconds() {
-    let gaps = every_seed(seeds(8, 20), |seed| Ok(gap(seed, Silence::DiskHangs, seed.is_multiple_of(2))));
-    assert!(gaps.iter().all(|gap| *gap <= 2_000), "{gaps:?}");
+    let failover_times =
+        every_seed(seeds(8, 20), |seed| Ok(failover_ms(seed, Silence::DiskHangs, seed.is_multiple_of(2))));
+    assert!(failover_times.iter().all(|failover_ms| *failover_ms <= 2_000), "{failover_times:?}");
 }
 
 #[test]
@@ -134,6 +135,7 @@ fn assert_covers(schedule: fn(u64) -> Result<Seen, Violation>, expected: &[&str]
     assert_seeds_cover(seeds(8, 2), schedule, expected);
 }
 
+/// Like [`assert_covers`], for these seeds.
 pub(super) fn assert_seeds_cover(
     seeds: std::ops::Range<u64>,
     schedule: fn(u64) -> Result<Seen, Violation>,
@@ -290,6 +292,7 @@ fn the_same_seed_gives_the_same_rollbacks_and_recovery() {
     assert_deterministic(1, |world| world.run_lost_majority(1));
 }
 
+/// Runs each seed twice, and compares the traces.
 pub(super) fn assert_deterministic(default_seeds: u64, schedule: fn(&mut World) -> Result<Seen, Violation>) {
     if cfg!(not(tokio_unstable)) {
         panic!("tokio's RNG is not seeded: run scripts/setup, or add `--cfg tokio_unstable` to RUSTFLAGS");

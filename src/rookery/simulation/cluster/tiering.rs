@@ -11,6 +11,10 @@
 //!
 //! The other invariants apply unchanged, because a replica's records include those that the bucket
 //! has below its local start. Every run ends with [`World::settle_bucket`].
+//!
+//! A partition's *pointer* is the metadata entry that names its manifest in the bucket, and the
+//! *remote end* is the offset up to which it is uploaded. A replica's *local start* is the first
+//! offset on its disk. A *restore point* is a copy of the metadata and group state in the bucket.
 
 mod audit;
 mod clients;

@@ -27,8 +27,10 @@ use rookery_protocol::messages::data::{TransactionLogValue, Versioned};
 use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest};
 use rookery_protocol::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 
+/// The partitions of [`TOPIC`] that the processors read, and those that they write.
 const INPUTS: [i32; 2] = [0, 1];
 const OUTPUTS: [i32; 2] = [2, 3];
+
 impl World {
     pub(super) fn run_transactions(&mut self) -> Result<Seen, Violation> {
         REWRITE_EAGERLY.set(true);
@@ -119,6 +121,8 @@ impl World {
         Ok(())
     }
 
+    /// Counts the logs whose start has advanced, as a coordinator's does when it rewrites its
+    /// state.
     fn count_rewritten_logs(&mut self) {
         let image = self.history.newest().expect("the cluster has formed");
         let replicas = image.topics.partitions().filter_map(|(id, _)| self.machines[0].replica(id));

@@ -22,6 +22,7 @@ impl World {
             self.history.newest().map_or(-1, |image| image.offset.0),
             self.partitions.values().map(|p| p.committed.all().len()).sum(),
         );
+        // The ISRs and ELRs are checked again only after new metadata or new commits.
         if state != self.checked && self.now.is_multiple_of(10) {
             self.checked = state;
             self.check_candidates()?;
@@ -32,6 +33,8 @@ impl World {
         Ok(())
     }
 
+    /// Checks the whole logs: those of nodes with forked metadata stay unchanged, replicas agree,
+    /// and none stops fetching to keep a diverged log without cause.
     fn check_logs(&self) -> Result<(), Violation> {
         for machine in &self.machines {
             let Some((logs, process)) = machine.kept_out.as_ref().zip(machine.process.as_ref()) else { continue };
@@ -51,6 +54,7 @@ impl World {
         Ok(())
     }
 
+    /// All nodes must have the same cluster id, and the same metadata at the same offset.
     fn check_metadata(&mut self) -> Result<(), Violation> {
         let before = self.history.newest().map(|image| image.offset);
         let mut has_new_image = false;
@@ -154,6 +158,7 @@ impl World {
         Ok(())
     }
 
+    /// Reports each leader, its high watermark and its newly committed records to the invariants.
     fn check_replicas(&mut self) -> Result<(), Violation> {
         let now = self.now;
         for machine in &mut self.machines {
@@ -170,6 +175,7 @@ impl World {
                     && machine.open_replica(*id).is_some()
                 {
                     let last = invariants.committed.all().last_key_value().map_or(0, |(last, _)| *last);
+                    // Read a few known records again, to notice if they have changed.
                     let from = (last - 8).max(0).min(high_watermark);
                     invariants.visible(machine.id, epoch, &read(&partition.log(), from, high_watermark))?;
                 }
@@ -192,6 +198,7 @@ impl World {
                 let machine = self.machines.iter().find(|m| m.id == *member).expect("one of ours");
                 let is_corrupt =
                     self.corrupt_batches.iter().any(|batch| self.machines[batch.at].id == *member && batch.id == *id);
+                // The metadata may still list a rolled-back replica in the ELR.
                 let is_unproven = machine.is_rolled_back && !registration.isr.contains(member);
                 if !machine.lost && !is_corrupt && !is_unproven {
                     machine.on_disk(*id, |disk| candidate(invariants, *member, "in ISR or ELR", disk))?;

@@ -53,6 +53,7 @@ pub(super) struct Shared {
     pub images: Vec<Arc<MetadataImage>>,
     /// The highest log end of any replica, for each partition of [`TOPIC`].
     pub log_ends: Vec<i64>,
+    /// The clients' requests in flight.
     flights: Vec<Flight>,
     next_connection: u64,
     /// Connections whose end the brokers have yet to notice.
@@ -144,6 +145,7 @@ impl World {
         }
     }
 
+    /// Advances the cluster and the applications by one millisecond.
     pub(super) fn tick_with(&mut self, workload: &mut Workload) -> Result<(), Violation> {
         self.tick(false)?;
         self.update(&mut workload.shared.borrow_mut());
@@ -161,6 +163,7 @@ impl World {
         result
     }
 
+    /// Carries the clients' requests, and refreshes what the applications know of the cluster.
     fn update(&mut self, shared: &mut Shared) {
         shared.now = self.now;
         shared.flights.retain_mut(|flight| self.carry(flight));

@@ -105,7 +105,7 @@ fn references_resolve_by_name_and_id() {
 fn the_meta_schemas_need_no_reference() {
     for draft in ["draft-04", "draft-06", "draft-07", "draft/2019-09", "draft/2020-12"] {
         let [plain, secure] =
-            ["http", "https"].map(|it| json!({"$ref": format!("{it}://json-schema.org/{draft}/schema#")}));
+            ["http", "https"].map(|scheme| json!({"$ref": format!("{scheme}://json-schema.org/{draft}/schema#")}));
         let schema = parse(&json!({"items": [plain, secure]}));
         schema.validate(br#"[{"not":{"minLength":1}},{}]"#, Unchecked).expect(draft);
         // In the later drafts, these two keywords are in different vocabularies.

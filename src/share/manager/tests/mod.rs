@@ -1,5 +1,9 @@
 //! The share manager over real replicas and a coordinator that the tests control, in simulated
 //! time.
+//!
+//! A *receiver* is an HTTP consumer. It has no share session and acknowledges records by *receipt*.
+//! A *barrier* confirms with the coordinator that a partition's state is not stale. A *redrive*
+//! makes finished records available again.
 
 mod backend;
 mod delivery;

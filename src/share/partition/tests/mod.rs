@@ -1,4 +1,6 @@
 //! A share-partition with an in-memory log and store, and the tests that use it.
+//!
+//! A *strict* fetch never acquires more than its `max_records`, even if that splits a batch.
 
 mod delivery;
 mod scale;

@@ -1,4 +1,5 @@
-//! Pages through random logs and compares the result with what a consumer would see.
+//! Record search: its filters, and paging through random logs, which must find what a consumer
+//! sees.
 
 use super::merge::RecordSource;
 use super::*;
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 #[derive(Default)]
 struct Log {
     batches: Vec<RecordBatch>,
-    /// The first offset and the marker's offset.
+    /// The first offset and the marker's offset of each aborted transaction.
     aborted: Vec<(i64, i64)>,
     /// The offset of each committed record, and whether it contains `needle`.
     visible: Vec<(i64, bool)>,
@@ -33,6 +34,7 @@ impl Log {
         let mut time = 0;
         for _ in 0..rng.random_range(0..15) {
             let base = log.end + [0, 0, 3, 1_000_000][rng.random_range(0..4_usize)];
+            // `None` for a batch outside any transaction.
             let commits = rng.random_bool(0.5).then(|| rng.random_bool(0.5));
             let codec = if rng.random_bool(0.2) { Compression::Lz4 } else { Compression::None };
             let builder = RecordBatchBuilder::new().compression(codec).place(base, 0);
@@ -111,7 +113,7 @@ impl Logs {
         let merger = Merger {
             source: self,
             decompressors,
-            filter_threads: share(&slots),
+            filter_threads: filter_threads_of(&slots),
             query: Arc::new(query.clone()),
             decoder: None,
         };
@@ -133,12 +135,13 @@ impl Logs {
     }
 }
 
-fn share(slots: &Slots<Tenant>) -> FilterThreads<'_> {
+fn filter_threads_of(slots: &Slots<Tenant>) -> FilterThreads<'_> {
     FilterThreads { slots, tenant: Tenant::default() }
 }
 
 async fn query(request: Value) -> PageQuery {
-    let query = page_query(&mut serde_json::from_value(request).unwrap(), share(&Slots::new(1, 1))).await.unwrap();
+    let query =
+        page_query(&mut serde_json::from_value(request).unwrap(), filter_threads_of(&Slots::new(1, 1))).await.unwrap();
     PageQuery { deadline: Instant::now() + Duration::from_secs(3600), ..query }
 }
 
@@ -268,6 +271,7 @@ const ORDER: &str = r#"{"service.name": "web", "service": {"port": 80}, "k8s": {
     "title": "War and Peace", "last name": "O'Brien", "url": "http:\/\/x?a=b", "dir": "C:\\new\\",
     "said": "say \"hi\"", "sql": "a = 1 or b = 2", "call": "f(x)", "state": "OR", "empty": "", "a=b": 1}"#;
 
+/// Whether the filter matches a record with the value [`ORDER`].
 fn finds_order(filter: Value) -> Result<bool, Problem> {
     let mut builder = RecordBatchBuilder::new();
     builder.push(0, Some(br#"{"id":7}"#), Some(ORDER.as_bytes()), &[("broken", Some(br"\ud83d \u12 \"))]);
@@ -372,7 +376,7 @@ async fn a_filter_compiles_only_on_a_filter_thread() {
     let request =
         || serde_json::from_value::<RecordSearch>(json!({ "filter": { "mode": "REGEX", "text": "a+" } })).unwrap();
     let taken = slots.try_take(Tenant::default());
-    assert!(page_query(&mut request(), share(&slots)).await.is_err());
+    assert!(page_query(&mut request(), filter_threads_of(&slots)).await.is_err());
     drop(taken);
-    assert!(page_query(&mut request(), share(&slots)).await.is_ok());
+    assert!(page_query(&mut request(), filter_threads_of(&slots)).await.is_ok());
 }

@@ -207,7 +207,10 @@ impl Consumer {
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
             let name = TOPICS.into_iter().find(|name| topic.name.as_deref() == Some(name)).expect("it was requested");
             state.topic_ids.insert(name, topic.topic_id);
-            state.positions.retain(|&(of, index), _| of != name || (index as usize) < topic.partitions.len());
+            state
+                .positions
+                .retain(|&(topic_name, index), _| topic_name != name || (index as usize) < topic.partitions.len());
+            // Java ignores an older leader epoch, unless the topic was recreated.
             let keeps_newer = self.library == Library::Java && old_ids.get(name) == Some(&topic.topic_id);
             for partition in &topic.partitions {
                 let name = (name, partition.partition_index);
@@ -266,6 +269,7 @@ impl Consumer {
                     failed.insert(leader.id);
                     continue;
                 };
+                // Drop the result if the position changed while the request was in flight.
                 if let Some(current) = self.state.borrow_mut().positions.get_mut(&name).filter(|now| **now == position)
                 {
                     self.client.note(&format!("{name:?} continues at {updated:?}"));
@@ -376,6 +380,7 @@ impl Consumer {
     ) -> Result<(), Violation> {
         let state = &mut *self.state.borrow_mut();
         let hint = Leader { id: NodeId(data.current_leader.leader_id), epoch: data.current_leader.leader_epoch };
+        // Follow a newer leader hint only if the request used the topic's current id.
         if topic_id.is_some_and(|id| state.topic_ids.get(name.0) == Some(&id))
             && let Some(leader) = state.leaders.get_mut(&name)
             && hint.id != NodeId::NONE

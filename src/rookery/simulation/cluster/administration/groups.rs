@@ -29,6 +29,7 @@ struct GroupAdmin {
     offsets: BTreeMap<i32, i64>,
 }
 
+/// Changes the group at random until the faults end, and checks its offsets after each change.
 pub(super) async fn administer(client: Client) -> Result<(), Violation> {
     match (GroupAdmin { client, offsets: BTreeMap::new() }).run().await {
         Ok(()) => Ok(()),

@@ -12,6 +12,7 @@ use std::fmt::Write;
 
 const CHECK_INTERVAL_MS: u64 = 50;
 
+/// Runs every millisecond: records short retentions, and periodically checks the ISRs.
 pub(super) fn watch(world: &World, shared: &mut Shared) -> Result<(), Violation> {
     // Paused brokers count too: they resume with their old metadata.
     for image in world.machines.iter().filter_map(|machine| machine.image.as_ref()) {

@@ -11,6 +11,7 @@ use rookery_protocol::messages::{FetchRequest, FetchResponse};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
+/// The Fetch versions that identify topics by name and by id.
 const BY_NAME: i16 = 12;
 pub(super) const BY_ID: i16 = 17;
 
@@ -53,6 +54,7 @@ impl Session {
         }
         let removed = previous.iter().filter(|(name, _)| !self.partitions.contains_key(name));
         let by_id = self.partitions.iter().chain(removed).all(|(_, requested)| !requested.topic_id.is_nil());
+        // Forget the partitions that were removed, and those whose topic has a new id.
         let forgotten = previous.iter().filter(|(name, old)| match self.partitions.get(name) {
             Some(new) => by_id && !old.topic_id.is_nil() && old.topic_id != new.topic_id,
             None => true,
@@ -121,6 +123,7 @@ impl Session {
                 }
             }
         }
+        // The response to a full request must have every partition.
         if self.epoch == 0 && accepted.partitions.len() != self.partitions.len() {
             accepted.mismatch = Some(format!("{} of {:?}", accepted.partitions.len(), self.partitions.keys()));
             is_valid = false;

@@ -84,6 +84,7 @@ pub(super) async fn delete_records(client: Client) -> Result<(), Violation> {
     Ok(())
 }
 
+/// The high watermark itself, an offset close to it, or any offset of the log.
 async fn choose_log_start(client: &Client, partition: LedPartition) -> Option<i64> {
     let list = async |timestamp| {
         let request = list_offset((partition.topic, partition.id.partition), partition.leader_epoch.0, timestamp);
@@ -107,6 +108,7 @@ fn count_success(client: &Client, what: &'static str, error_code: Option<i16>) {
     }
 }
 
+/// Changes the topics at random until the faults end, and then waits for them to recover.
 pub(super) async fn administer(client: Client, is_unclean: bool) -> Result<(), Violation> {
     let admin = TopicAdmin { client, is_unclean };
     while admin.client.stage() == Stage::Faults {
@@ -239,11 +241,13 @@ impl TopicAdmin {
             if client.now() > deadline {
                 return Err(Violation::new("stuck_replica", format!("the topics never recover; lagging: {lagging:?}")));
             }
-            let small: Vec<_> = all.iter().filter(|p| registration(p).replicas.len() < NODES as usize).collect();
-            if self.restore().await || lagging.is_some() || !small.is_empty() {
+            let under_three_replicas: Vec<_> =
+                all.iter().filter(|p| registration(p).replicas.len() < NODES as usize).collect();
+            if self.restore().await || lagging.is_some() || !under_three_replicas.is_empty() {
                 last_change = client.now();
             }
-            for partition in small.into_iter().filter(|_| lagging.is_none()) {
+            // Only once nothing lags: a new reassignment could hide one that is stuck.
+            for partition in under_three_replicas.into_iter().filter(|_| lagging.is_none()) {
                 self.reassign(*partition, Some(replicas(client.any_broker(), NODES))).await;
             }
         }

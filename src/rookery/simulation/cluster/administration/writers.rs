@@ -14,6 +14,7 @@ fn acknowledged(to: LedPartition, sent_at: u64, offset: i64, value: Value) -> Ac
     Acknowledged { topic: to.topic, id: to.id, offset, value, sent_at, leader_epoch: to.leader_epoch }
 }
 
+/// Writes without transactions until the faults end.
 pub(super) async fn write_plain(client: Client) -> Result<(), Violation> {
     while client.stage() == Stage::Faults {
         client.sleep(10..150).await;
@@ -83,6 +84,7 @@ async fn run_producer(client: &Client) -> Result<(), Stop> {
             written.extend(records.into_iter().map(|(offset, value)| acknowledged(to, sent_at, offset, value)));
             client.sleep(1..100).await;
         }
+        // The producer crashes, aborts with a batch in flight, aborts, or commits.
         if client.misbehaves(5) {
             return Err(Stop::Restart);
         }

@@ -3,7 +3,7 @@
 //! | a record is | if |
 //! |---|---|
 //! | readable | a fetch returns it at its offset |
-//! | saved | a saved tail has it |
+//! | saved | a node has it in a *saved tail*, the file for records that it cut from its log |
 //! | expired | it is out of range, older than `retention.ms` by the true time, and not held for a group |
 //! | reported | it lies in the injected damage, and a fetch returns CORRUPT_MESSAGE |
 //!
@@ -53,7 +53,7 @@ pub(super) struct Ledger {
     /// The offset of which no running node has an intact copy.
     pub damaged: Option<i64>,
     retention_ms: Option<i64>,
-    /// The first offset that is held for [`GROUP`].
+    /// The first offset that retention must keep, because [`GROUP`] has not read it.
     held_from: i64,
     acknowledged: Vec<Entry>,
 }
@@ -142,7 +142,7 @@ impl Ledger {
         })
     }
 
-    /// An unclean election by name.
+    /// Requests an unclean election of the replica on machine `at`.
     pub fn elect(&self, world: &mut World, at: usize) -> Result<(), Violation> {
         world.desired_state.unclean_was_allowed = true;
         let leader = world.machines[at].id;

@@ -68,6 +68,7 @@ impl World {
 
         let mut consumer = Consumer { partition: id.partition, rack: String::new(), offset: 0 };
         assert_eq!(consumer.fetch(self, follower, 0)?.error_code, not_leader);
+        // The leader itself serves a consumer in its own rack, or in one without a replica.
         for rack in ["unknown".to_owned(), format!("rack-{}", self.machines[leader].id.0)] {
             consumer.rack = rack;
             assert!(has_records(&consumer.fetch(self, leader, 0)?));
@@ -78,6 +79,7 @@ impl World {
         self.pass(10)?;
         consumer.expect_record(self, follower)?;
         for _ in 0..3 {
+            // The third replica's disk delays the commit beyond the first fetch.
             self.machines[controller].disk_hangs_until = self.now + 150;
             self.append_at(leader, id);
             let early = consumer.fetch(self, follower, 140)?;

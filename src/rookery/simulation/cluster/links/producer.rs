@@ -47,6 +47,7 @@ impl StickyProducer {
         }
         self.waiting = self.waiting.take().or_else(|| world.append_at(self.machine, self.id));
         match self.waiting.as_mut().map(DelayedProduce::try_result) {
+            // The record is still waiting for its commit.
             Some(None) => return Ok(()),
             Some(Some(Ok(()))) => self.last_ack = world.now,
             _ => self.refresh_metadata(world)?,
@@ -56,6 +57,7 @@ impl StickyProducer {
         Ok(())
     }
 
+    /// Moves to the leader that its broker names. Fails if the broker names itself without a lease.
     fn refresh_metadata(&mut self, world: &mut World) -> Result<(), Violation> {
         let topic = MetadataRequestTopic { name: Some(TOPIC.into()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };

@@ -49,6 +49,7 @@ pub(super) struct Journal {
     pub consumed: [Vec<Value>; PARTITIONS as usize],
     /// Counts idempotent writes, committed transactions and committed offsets, in this order.
     pub successes: [u32; 3],
+    /// How often the clients have been started.
     starts: i64,
 }
 
@@ -71,6 +72,7 @@ pub(super) fn start(client: &Client, journal: &Rc<RefCell<Journal>>) -> Vec<Appl
                 TRANSACTIONAL => write_transactions(&client, &journal).await,
                 _ => consume(&client, &journal).await,
             };
+            // A promotion makes the source read-only, which ends its producers.
             let may_be_read_only = name != CONSUMER && journal.borrow().phase != Phase::Running;
             match result {
                 Ok(()) => Ok(()),

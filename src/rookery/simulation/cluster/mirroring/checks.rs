@@ -10,6 +10,9 @@
 //! | `aborted_read` | a record is visible that was aborted, or that a failover has left behind |
 //! | `group_position` | the group would skip a record, or reread one without a failover |
 //! | `foreign_epoch` | a copied offset has a leader epoch |
+//!
+//! The parent module defines *switch*, *promotion*, *return* and *adoption*. A *side* is the index
+//! of one of the two clusters.
 
 use super::applications::{CommittedOffset, VisibleLog, committed_offsets, read_log};
 use super::pair::ClusterPair;
@@ -159,6 +162,8 @@ impl ClusterPair<'_> {
         let old = self.check_clients()?;
         let new = self.view(1 - self.clients_at)?;
         let kept: BTreeSet<Value> = new.values().collect();
+        // A return produces the records again, so their offsets may differ. A failover may lose
+        // some.
         let is_faithful = match cutover {
             Cutover::Promotion => new.logs == old.logs,
             Cutover::Return => new.values().eq(old.values()),

@@ -35,6 +35,7 @@ pub(super) struct ClusterPair<'a> {
     pub journal: Rc<RefCell<Journal>>,
     /// The side that has the mirror.
     pub target: usize,
+    /// The side on which the clients run.
     pub clients_at: usize,
     /// The name of the topic's state on the target.
     pub state: &'static str,
@@ -201,6 +202,7 @@ impl<'a> ClusterPair<'a> {
         }
     }
 
+    /// Advances both clusters by `millis`.
     pub fn pass(&mut self, millis: u64) -> Result<(), Violation> {
         (0..millis).try_for_each(|_| self.tick())
     }

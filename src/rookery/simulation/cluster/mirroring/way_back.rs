@@ -1,4 +1,7 @@
 //! Rewinds the consumer group while a promoted topic is being copied back to its source.
+//!
+//! That copying is a *return*. It covers the records from the *switch offset* on, at which the
+//! topic became writable on the target.
 
 use super::PARTITIONS;
 use super::applications::{CommittedOffset, commit, committed_offsets, read_log};

@@ -20,6 +20,7 @@ use std::rc::Rc;
 enum Role {
     Producer,
     Consumer,
+    /// The consumer with stale metadata.
     Straggler,
     Monitor,
 }
@@ -64,6 +65,8 @@ async fn produce(client: &Client) -> Result<(), Stop> {
         let mut batch = RecordBatchBuilder::new();
         for _ in 0..client.random(1..8) {
             value += 1;
+            // Neighbouring records often share a key. Some have none, and some have their own
+            // delay.
             let key = (value / 3 + client.random(0..2)).to_string();
             let key = (client.random(0..5) > 0).then_some(key.as_bytes());
             let due = (unix_ms + GROUP_DELAY_MS + client.random(0..1_200) as i64).to_string();

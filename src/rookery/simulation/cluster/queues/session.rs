@@ -89,6 +89,7 @@ impl<'a> Session<'a> {
         self.client.attempt(&call, TIMEOUT_MS).await
     }
 
+    /// Records the acquired records as deliveries. `requested` is when the fetch was sent.
     fn receive(&mut self, data: PartitionData, requested: u64) {
         self.client.note(&format!("{} acquires {:?}", self.member, data.acquired_records));
         let records = decode(data.records.into_bytes());
@@ -101,6 +102,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Chooses and records an acknowledgement for each held record.
     fn decide(&self) -> Vec<AcknowledgementBatch> {
         let decide = |&index: &usize| {
             let failure = if self.client.misbehaves(50) { Action::Release } else { Action::Reject };

@@ -7,6 +7,9 @@
 //! | `schema_error` | a valid request fails only with 503 |
 //!
 //! Every schema is unique. A client abandons one after an error, so its stage never goes back.
+//!
+//! A version's *stage* is live, soft-deleted or hard-deleted. At a *barrier*, a node catches up
+//! with the leader of `_schemas`.
 
 use parking_lot::Mutex;
 use rookery_api::SchemaBody;
@@ -53,6 +56,7 @@ impl Model {
         }
     }
 
+    /// Checks the ids of a node's schemas, and returns the stage of each version that it lists.
     pub fn see_catalog(&mut self, catalog: &Catalog) -> Stages {
         let state = catalog.read();
         let mut stages = Stages::new();
@@ -137,7 +141,7 @@ impl Client {
         Some(stages)
     }
 
-    /// Compatible with every other one.
+    /// A unique schema that is compatible with every other one.
     fn new_schema(&self) -> String {
         let mut model = self.model.lock();
         model.last_field += 1;
@@ -145,6 +149,7 @@ impl Client {
         format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#)
     }
 
+    /// Records a violation for any error but 503.
     fn accept<T>(&self, result: Result<T, RegistryError>) -> Option<T> {
         if let Err(error) = &result {
             tracing::debug!(%error, "a request to the schema registry has failed");

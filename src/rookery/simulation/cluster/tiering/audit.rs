@@ -10,6 +10,9 @@
 //!
 //! A point does not record when its round began. One controller runs its rounds in turn, so the
 //! time of its previous point is a lower bound. For a requested point, the request's time is.
+//!
+//! A *round* is the controller's work for one restore point. The parent module defines the other
+//! terms.
 
 use super::committed::CommittedLog;
 use super::{RESTORE_KEY, tiered_partitions};
@@ -90,6 +93,7 @@ impl Audit {
         let Some(&pointer) = image.remote_pointer(id).filter(|new| new.manifest > old.manifest) else { return Ok(()) };
         let segments = self.segments(id, &pointer)?;
         let covered = segments.first().zip(segments.last()).map(|(first, last)| first.start..last.end);
+        // The segments must span the log from its start to the remote end, unless that is empty.
         if pointer.log_start < pointer.end
             && covered.as_ref().is_none_or(|covered| covered.start > pointer.log_start || covered.end != pointer.end)
         {
@@ -198,6 +202,7 @@ impl Audit {
     }
 }
 
+/// Fails unless the point reaches `offset`, or lists the partition as incomplete.
 fn covers(point: &RestorePoint, id: TopicIdPartition, offset: i64, what: &str) -> Result<(), Violation> {
     let end = point.image.remote_pointer(id).map_or(0, |pointer| pointer.end.max(pointer.log_start));
     if end >= offset || point.incomplete.contains(&id) {

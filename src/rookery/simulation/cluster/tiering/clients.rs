@@ -1,4 +1,7 @@
 //! A consumer of uploaded records, and the operator's requests.
+//!
+//! The *remote end* is the offset up to which a partition is uploaded. A *point* is a restore
+//! point: a copy of the metadata in the bucket.
 
 use super::committed::header;
 use super::{PROGRESS_WITHIN, tiered_partitions};
@@ -103,6 +106,7 @@ impl World {
         }
         let mut rest: Bytes = data.records.unwrap_or_default().into_bytes();
         let mut batches = Vec::new();
+        // Only uploaded batches are compared: an unclean election may replace the others.
         while !rest.is_empty() && header(&rest).base_offset < log.remote_end {
             let size = header(&rest).size();
             batches.push(rest.split_to(size));

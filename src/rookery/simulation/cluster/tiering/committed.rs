@@ -2,6 +2,9 @@
 //!
 //! Those below the remote end never change, except in a restore. The others are read again from
 //! each new leader, so an unclean election may replace them.
+//!
+//! The *remote end* is the offset up to which the partition is uploaded. A replica's *local start*
+//! is the first offset on its disk.
 
 use super::compacted::entries;
 use crate::simulation::cluster::machine::Machine;
@@ -128,6 +131,7 @@ impl CommittedLog {
             if !leads {
                 continue;
             }
+            // A new leader: read the batches that are not uploaded again.
             if epoch > self.leader_epoch {
                 if unclean_epoch > Some(self.leader_epoch) {
                     self.stable.clear();
@@ -156,6 +160,7 @@ impl CommittedLog {
         if matches {
             return Ok(());
         }
+        // Identify each batch by its base offset and leader epoch.
         let name = |batch: &Bytes| (header(batch).base_offset, header(batch).partition_leader_epoch);
         let found: Vec<_> = found.iter().map(name).collect();
         let expected: Vec<_> = expected.map(name).collect();

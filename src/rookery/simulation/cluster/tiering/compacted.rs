@@ -1,5 +1,7 @@
 //! Transactions write keys and tombstones to a compacted topic under faults. The bucket and every
 //! replica must then yield the table of the uncompacted history, also after a cluster restore.
+//!
+//! A *table* maps each key that is not deleted to its last committed record.
 
 use super::committed::{header, read_batches};
 use super::{assert_seeds_cover, tiered};
@@ -99,6 +101,7 @@ async fn write(client: &Client, transactional_id: &'static str) -> Result<(), St
     }
 }
 
+/// The records and transaction markers of these batches, by offset.
 pub(super) fn entries<'a>(batches: impl IntoIterator<Item = &'a Bytes>) -> KeyedLog {
     let mut log = KeyedLog::new();
     for batch in batches.into_iter().cloned().flat_map(RecordBatches::new) {

@@ -1,5 +1,8 @@
 //! Runs in which only the bucket has some acknowledged records. None of the uploaded ones may be
 //! lost or replaced, which the audit and the final fetches check.
+//!
+//! The parent module defines *pointer*, *remote end* and *restore point*. A *hole* is a range above
+//! a pointer's end that the replicas have already deleted locally.
 
 use super::{PROGRESS_WITHIN, assert_seeds_cover, tiered};
 use crate::simulation::cluster::machine::Machine;

@@ -64,6 +64,7 @@ async fn supervise(client: Client, role: Role, is_rival: bool) -> Result<(), Vio
     }
 }
 
+/// Writes transactions to the input partitions, and aborts some of them.
 async fn write(client: &Client, index: usize) -> Result<(), Stop> {
     // Sometimes an id changes its protocol, as in an upgrade or rollback of the client.
     let version = VERSIONS[index ^ usize::from(client.misbehaves(10))];
@@ -92,6 +93,7 @@ async fn write(client: &Client, index: usize) -> Result<(), Stop> {
     }
 }
 
+/// Consumes, transforms and produces until the input is exhausted.
 async fn process(client: &Client, index: usize, is_rival: bool) -> Result<(), Stop> {
     let transactional_id = TRANSACTIONAL_IDS[index][client.random(1..3) as usize];
     let mut producer = Producer::start(client, transactional_id, VERSIONS[index]).await?;
@@ -113,6 +115,7 @@ async fn process(client: &Client, index: usize, is_rival: bool) -> Result<(), St
             client.sleep(1..400).await;
         }
         producer.send_offset(&member, INPUTS[index], consumer.position).await?;
+        // After an abort, the position must return to the committed offset.
         if !finish(client, &mut producer).await? || client.misbehaves(10) {
             consumer.seek_to_committed(member.group).await?;
         }

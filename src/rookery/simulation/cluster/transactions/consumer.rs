@@ -20,6 +20,7 @@ pub(in crate::simulation::cluster) struct Member {
     pub generation: i32,
 }
 
+/// A call to the group's coordinator that never arrives late.
 pub(in crate::simulation::cluster) fn to_group<R>(group: &'static str, version: i16, request: R) -> Call<R> {
     Call { target: Target::Group(group), version, late: Late::Never, request }
 }

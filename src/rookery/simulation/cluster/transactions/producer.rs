@@ -4,6 +4,9 @@
 //! epoch, so no broker can attribute every late request to the right one. There the simulation
 //! keeps within the documented limits: TxnOffsetCommit is never late, EndTxn is not late across a
 //! coordinator failover, and a producer takes a new epoch after an unacknowledged batch (KIP-360).
+//!
+//! A request is *late* if it reaches its broker after the client has stopped waiting. A record's
+//! *source* is the input record from which a processor made it, if any.
 
 use super::TOPIC;
 use super::client::{Call, Client, Stop, Target};
@@ -75,6 +78,7 @@ impl<'a> Producer<'a> {
         Ok(())
     }
 
+    /// Continues with this id and epoch. A new id means that the old one's epochs were exhausted.
     fn adopt(&mut self, id: i64, epoch: i16) {
         assert!(id >= 0 && (0..i16::MAX).contains(&epoch), "a producer received id {id} and epoch {epoch}");
         if self.id >= 0 && id != self.id {

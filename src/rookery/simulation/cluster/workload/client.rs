@@ -81,6 +81,7 @@ impl Client {
         self.shared().now
     }
 
+    /// Counts an event, so that a test can require that it happened.
     pub fn count(&self, what: &'static str) {
         self.shared().seen.add(what);
     }
@@ -102,6 +103,7 @@ impl Client {
         self.stage() == Stage::Faults && self.random(0..100) < percent
     }
 
+    /// Adds a line to the run's trace.
     pub fn note(&self, what: &str) {
         self.shared().notes.push(format!("client {}: {what}", self.name));
     }
@@ -165,6 +167,7 @@ impl Client {
             }
         };
         let late_percent = self.shared().late_percent;
+        // Some responses are lost on purpose.
         let Some(frame) = frame.filter(|_| !self.misbehaves(late_percent.into())) else {
             self.note(&format!("{} has no response", R::KEY.name()));
             self.reconnect();

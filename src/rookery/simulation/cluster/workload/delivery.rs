@@ -47,7 +47,8 @@ pub(super) fn delay(rng: &mut StdRng) -> u64 {
     rng.random_range(1..longest)
 }
 
-/// Delays markers, verifications and the requests of share groups.
+/// Delays requests between brokers: transaction markers, partition verifications, and those of
+/// share groups.
 #[derive(Default)]
 pub(in crate::simulation::cluster) struct PeerDelays {
     pub percent: u32,
