@@ -202,7 +202,7 @@ fn unusable_settings_are_refused_without_showing_a_secret() {
 }
 
 #[tokio::test]
-async fn a_reload_waits_for_a_valid_truststore_and_keeps_connections() {
+async fn a_reload_waits_for_a_valid_truststore_and_closes_only_the_connections_of_a_removed_ca() {
     let [old, new] = [pki(), pki()];
     let directory = tempfile::tempdir().unwrap();
     let [keys, trust] = ["keys", "trust"].map(|name| directory.path().join(name).display().to_string());
@@ -215,16 +215,24 @@ async fn a_reload_waits_for_a_valid_truststore_and_keeps_connections() {
     let (mut client, mut server) =
         connect(&acceptor, "localhost", &[(TRUSTED, &old.ca), (KEY, &old.alice)]).await.unwrap();
 
-    write(&new.server, &new.ca);
+    let (_client, mut removed) =
+        connect(&acceptor, "localhost", &[(TRUSTED, &old.ca), (KEY, &old.alice)]).await.unwrap();
+    write(&new.server, &format!("{}{}", old.ca, new.ca));
     acceptor.reload();
-    assert!(acceptor.findings(UnixTime::now()).is_empty());
-    assert_eq!(user(&acceptor, &[(TRUSTED, &new.ca), (KEY, &new.alice)]).await, "CN=alice");
-    assert_eq!(user(&acceptor, &[(TRUSTED, &new.ca), (KEY, &old.alice)]).await, "refused");
     client.write_all(b"still open").await.unwrap();
     drop(client);
     let mut received = String::new();
     server.stream.read_to_string(&mut received).await.unwrap();
     assert_eq!(received, "still open");
+    let (_renewed, mut kept) = connect(&acceptor, "localhost", &[(TRUSTED, &new.ca), (KEY, &new.alice)]).await.unwrap();
+
+    write(&new.server, &new.ca);
+    acceptor.reload();
+    assert!(acceptor.findings(UnixTime::now()).is_empty());
+    assert_eq!(user(&acceptor, &[(TRUSTED, &new.ca), (KEY, &new.alice)]).await, "CN=alice");
+    assert_eq!(user(&acceptor, &[(TRUSTED, &new.ca), (KEY, &old.alice)]).await, "refused");
+    assert!(removed.stream.write_u8(1).await.is_err());
+    assert!(kept.stream.write_u8(1).await.is_ok());
 
     for (days, warning) in [(20, "expires within 10 days"), (31, "has expired")] {
         let later = UnixTime::since_unix_epoch(clock::unix_time() + days * DAY);

@@ -125,3 +125,21 @@ async fn removing_a_client_from_the_truststore_closes_its_connection_even_during
     assert!(removed.stream.write_u8(1).await.is_err());
     assert!(kept.stream.write_u8(1).await.is_ok());
 }
+
+#[tokio::test]
+async fn a_connection_stays_open_while_another_entry_of_the_truststore_admits_it() {
+    let own = pki();
+    let root = Holder::new("root", CA, None);
+    let issuer = Holder::new("issuer", CA, Some(&root));
+    let alice = Holder::new("alice", IsCa::NoCa, Some(&issuer));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, &issuer.certificate).unwrap();
+    let acceptor = listener(&[(KEY, &own.server), (TRUSTSTORE, file.path().to_str().unwrap()), REQUIRED]).unwrap();
+    let (_alice, mut accepted) =
+        connect(&acceptor, "localhost", &[(TRUSTED, &own.ca), (KEY, &alice.keystore)]).await.unwrap();
+    for (trusted, is_open) in [(&root.certificate, true), (&own.ca, false)] {
+        fs::write(&file, trusted).unwrap();
+        acceptor.reload();
+        assert_eq!(accepted.stream.write_u8(1).await.is_ok(), is_open);
+    }
+}
