@@ -73,6 +73,7 @@ pub use partition::consumer_read::{IsolatedRead, IsolationLevel, VisibleOffsets}
 pub use partition::leader_ops::{AppendOutcome, AppendRequest, RequiredAcks};
 pub use partition::mirrored::MirrorPosition;
 pub use partition::offset_spec::TierBoundary;
+pub use partition::redrives::RedriveGuard;
 pub use partition::tiered::TieredLeader;
 pub use partition::write_mode::{WriteRefusal, is_mirrored};
 pub use partition::{Clock, Partition, ReplicaConfig, Role};

@@ -16,6 +16,7 @@
 //! | `links` | reactions to partial network failures |
 //! | `log_report` | what the controller compares to elect a leader |
 //! | `log_starts` | advances the log starts of many partitions together |
+//! | `redrives` | keeps retention from deleting a record that a queue delivers again |
 //! | `mirrored`, `resync` | a mirror's appends; its truncations |
 //! | `moved_clients` | the leader epochs and retries that clients bring from a mirror's source |
 //! | `tiered`, `rebuild` | logs whose older records are in the bucket; a leader that lacks them |
@@ -91,6 +92,7 @@ mod offset_lookup;
 pub(super) mod offset_spec;
 pub mod purgatory;
 mod rebuild;
+pub(super) mod redrives;
 pub(super) mod refused;
 pub(super) mod remote_read;
 mod resync;
@@ -247,6 +249,8 @@ pub struct Partition {
     keeps_salvaged_in: AtomicI32,
     /// This lock is taken after all others.
     pending_tail: Mutex<Option<Box<hold::PendingTail>>>,
+    /// No other lock is taken under this one.
+    redrives: Mutex<redrives::Redrives>,
     consumed_until: follower_read::ConsumedUntil,
     /// See [`Self::missed_offset`]. Only diagnoses read it.
     missed_offset: AtomicI64,
@@ -300,6 +304,7 @@ impl Partition {
             restarts_in: AtomicI32::new(-1),
             keeps_salvaged_in: AtomicI32::new(-1),
             pending_tail: Mutex::default(),
+            redrives: Mutex::default(),
             consumed_until: Default::default(),
             missed_offset: AtomicI64::new(-1),
         });

@@ -119,6 +119,13 @@ impl Retention {
                 let hold = self.holds.group_hold(&reports, config, id);
                 start = start.and_then(|start| hold.limit(partition, start, now_ms, may_offload));
             }
+            if holders.contains_key(&id.topic_id)
+                && let Ok(Some(offset)) = start
+                && !reports.requested_at.is_some_and(|at| partition.claim_expired(leader_epoch, offset, at))
+            {
+                let by_size = log_start_candidate(partition, now_ms, -1, bytes, 0);
+                start = by_size.map(|by_size| by_size.min(Some(offset)));
+            }
             Some((partition, leader_epoch, start.transpose()?))
         });
         let mut results = advance_in_groups(

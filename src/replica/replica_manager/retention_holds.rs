@@ -14,7 +14,8 @@
 //!    a mirrored topic has become writable here, because the queue's offsets arrive after the
 //!    records. A consumer group without an offset has read nothing.
 //! 2. A report serves one pass or one upload attempt, because an offset reset or a redrive of dead
-//!    letters lowers it. So no state must survive a restart or a failover.
+//!    letters lowers it. So no state must survive a restart or a failover. A redrive also
+//!    outdates the reports in use ([`claim_expired`](crate::Partition::claim_expired)).
 //! 3. DeleteRecords, compaction and local retention never wait for a reader.
 
 use super::ReplicaManager;
@@ -31,7 +32,7 @@ use rookery_raft::image::{MetadataImage, queue_topics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// How long a silent broker delays the retention of all other topics.
 pub(super) const REPORTS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,6 +65,7 @@ pub(super) struct RetentionHolds {
 /// What the coordinators and replicas that have responded know.
 #[derive(Default)]
 pub(super) struct Reports {
+    pub requested_at: Option<Instant>,
     offsets: BTreeMap<Reader, StartOffsets>,
     /// For each partition, a broker whose disk has no room for a hold.
     tight_disks: BTreeMap<TopicIdPartition, NodeId>,
@@ -95,8 +97,9 @@ impl RetentionHolds {
     }
 
     async fn request(&self, image: &MetadataImage, readers: BTreeSet<Reader>, held: &[TopicIdPartition]) -> Reports {
+        let requested_at = Some(Instant::now());
         let (offsets, tight_disks) = join(self.request_offsets(readers), self.disks.find(image, held)).await;
-        Reports { offsets, tight_disks }
+        Reports { requested_at, offsets, tight_disks }
     }
 
     async fn request_offsets(&self, readers: BTreeSet<Reader>) -> BTreeMap<Reader, StartOffsets> {

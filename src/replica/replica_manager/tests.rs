@@ -347,6 +347,45 @@ async fn inherited_retention_deletes_only_what_the_queue_reports_as_finished() {
 }
 
 #[tokio::test]
+async fn retention_does_not_use_a_report_that_a_redrive_may_have_outdated() {
+    use rookery_raft::record::{ConfigResourceType, DeadLetterOwner};
+
+    let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
+    let manager = start_with_clock(&store, clock.clone());
+    let progress = Arc::new(Reported(Some([(P, 1)].into())));
+    manager.set_reader_progress(Arc::<Reported>::downgrade(&progress));
+    log.register(&manager, 1);
+    log.append_and_publish(&manager, &alone("t", TOPIC));
+    let queue = vec![MetadataRecord::Config {
+        resource: ConfigResource { kind: ConfigResourceType::Group, name: "t".to_owned() },
+        name: DeadLetterOwner::TOPIC_CONFIG.to_owned(),
+        value: Some(String::new()),
+    }];
+    log.append_and_publish(&manager, &queue);
+    append(&manager, P, 0).unwrap();
+    store.commit();
+    let retention = &manager.maintenance.retention;
+    let partition = manager.partition(P).unwrap();
+    let retain = || {
+        retention.retain();
+        partition.log().offsets().log_start
+    };
+    retain();
+    clock.advance(Duration::from_hours(8 * 24));
+
+    retention.request_reports().await;
+    drop(partition.begin_redrive());
+    assert_eq!(retain(), 0, "a redrive after the report");
+    let running = partition.begin_redrive();
+    retention.request_reports().await;
+    assert_eq!((retain(), running.first_offset), (0, 0), "a redrive that is not committed yet");
+    drop(running);
+    assert_eq!(retain(), 0, "no report");
+    retention.request_reports().await;
+    assert_eq!((retain(), partition.begin_redrive().first_offset), (1, 1));
+}
+
+#[tokio::test]
 async fn retention_never_deletes_committed_offsets() {
     let (store, mut log, clock) = (store(), Log::new(), Arc::new(TestClock::default()));
     let manager = start_with_clock(&store, clock.clone());

@@ -90,7 +90,10 @@ impl ShareManager {
         partition: TopicIdPartition,
         offsets: &[i64],
     ) -> Result<Vec<Revival>, RpcError> {
-        let (revivals, confirmation) = self.current_slot(group, partition).await?.update(|active, _| {
+        let slot = self.current_slot(group, partition).await?;
+        let redrive = slot.replica.begin_redrive();
+        let (revivals, confirmation) = slot.update(|active, _| {
+            active.records.set_log_start(redrive.first_offset);
             let revive = |&offset| match active.records.revive(offset) {
                 Ok((_, true)) => Revival::Revived,
                 Ok((_, false)) => Revival::Unfinished,

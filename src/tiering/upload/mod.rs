@@ -365,7 +365,7 @@ impl Uploader {
 
     async fn upload(self: &Arc<Self>, id: TopicIdPartition, began: Instant) -> Result<(), TieringError> {
         let Some(leader) = self.leader(id).filter(|_| self.may_write()) else { return Ok(()) };
-        let current = Arc::new(CurrentLeader { uploader: self.clone(), leader });
+        let current = Arc::new(CurrentLeader { uploader: self.clone(), leader, since: Instant::now() });
         let surveyed = current.clone();
         let survey = on_disk(move || surveyed.uploader.survey(&surveyed.leader)).await??;
         let leader = &current.leader;
@@ -432,6 +432,8 @@ fn expire_without_bucket(leader: &TieredLeader, survey: &Survey) -> Result<(), R
 struct CurrentLeader {
     uploader: Arc<Uploader>,
     leader: TieredLeader,
+    /// Before the attempt has requested the progress of any queue.
+    since: Instant,
 }
 
 impl Leadership for CurrentLeader {
@@ -457,6 +459,9 @@ impl Leadership for CurrentLeader {
     fn expire(&self, offset: i64, decided: &Survey) -> Result<(), TieringError> {
         if self.uploader.survey(&self.leader)?.retention != decided.retention {
             return Err(TieringError::Unavailable("the retention settings changed".to_owned()));
+        }
+        if !self.leader.partition.claim_expired(self.leader.leader_epoch, offset, self.since) {
+            return Err(TieringError::Unavailable("a redrive may need the expired records".to_owned()));
         }
         let expired = self.leader.partition.expire_remote(self.leader.leader_epoch, offset);
         expired.map_err(|error| TieringError::Unavailable(format!("failed to advance the log start: {error}")))
