@@ -16,6 +16,7 @@ use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use rookery_protocol::topics::is_legal_topic_name;
+use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_FSYNC, MESSAGE_BYTES_MAX};
@@ -70,6 +71,8 @@ pub trait QueueAdmin {
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<(), Self::Error>;
     /// Returns the id from the response that confirms the creation, or `None` if the topic existed.
     async fn create_topic(&mut self, topic: CreatableTopic) -> Result<Option<TopicId>, Self::Error>;
+    /// The most replicas that a partition has; 0 if the topic is not visible yet.
+    async fn replication_factor(&mut self, topic: &str) -> Result<usize, Self::Error>;
     /// The offset of each partition at a ListOffsets timestamp.
     async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>, Self::Error>;
     /// Sets the group's start offsets in `topic`. Creates the group if it is missing.
@@ -224,7 +227,8 @@ fn new_topic(name: &str, partitions: Option<i32>, replication_factor: Option<i16
 }
 
 /// Creates a dead-letter topic with the longest retention that the cluster allows. It takes the
-/// highest durability and the largest record size among `sources`. Returns `None` if it existed.
+/// highest durability, replication factor and record size among `sources`. Returns `None` if it
+/// existed.
 pub async fn create_dead_letter_topic<A: QueueAdmin>(
     admin: &mut A,
     name: &str,
@@ -247,6 +251,10 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
         }
     }
     let limit = largest.saturating_add(DEAD_LETTER_OVERHEAD).min(MESSAGE_BYTES_MAX.into()).to_string();
+    let replication_factor = match replication_factor {
+        None => factor_above_default(admin, sources).await?,
+        requested => requested,
+    };
     let mut topic = new_topic(name, Some(1), replication_factor);
     for (name, value) in values.into_iter().chain([(MAX_MESSAGE_BYTES, limit.as_str())]) {
         topic.configs.push(CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
@@ -257,6 +265,17 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
         topic.configs.push(CreatableTopicConfig { name: rule.config.into(), value: Some(value) });
     }
     admin.create_topic(topic).await
+}
+
+/// The highest replication factor among `topics`, if it exceeds the default. Otherwise a new topic
+/// keeps the default, with which it also grows as brokers join.
+async fn factor_above_default<A: QueueAdmin>(admin: &mut A, topics: &[String]) -> Result<Option<i16>, A::Error> {
+    let mut highest = 0;
+    for topic in topics {
+        highest = highest.max(admin.replication_factor(topic).await?);
+    }
+    let default: usize = admin.broker_config(DEFAULT_REPLICATION_FACTOR).await?.parse().unwrap_or(1);
+    Ok(i16::try_from(highest).ok().filter(|_| highest > default))
 }
 
 /// Makes an existing topic admit dead letters. If it already does, the user needs only one of the

@@ -151,6 +151,12 @@ impl QueueAdmin for KafkaClient {
         Ok(topic::create(self, new, true).await?.filter(|id| *id != TopicId::NONE))
     }
 
+    async fn replication_factor(&mut self, topic: &str) -> Result<usize> {
+        let metadata = self.patiently(async |client| Ok(client.metadata(Some(&[topic])).await?)).await?;
+        let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        Ok(partitions.map(|partition| partition.replica_nodes.len()).max().unwrap_or(0))
+    }
+
     async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>> {
         places(self, topic, None, ResetTarget::Time(timestamp), &GroupSnapshot::default()).await
     }

@@ -9,6 +9,7 @@ use rookery_protocol::batch::TimestampType;
 use rookery_protocol::compression::Compression;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::topics::is_legal_topic_name;
+use rookery_raft::controller::capped_topics::default_factor;
 use rookery_raft::controller::{ControllerError, ControllerRequest, ControllerResponse, CreateTopicsRequest, NewTopic};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_OS, MESSAGE_BYTES_MAX};
@@ -119,10 +120,14 @@ async fn create(broker: &Broker, image: &MetadataImage, name: &str, source: &str
         (DURABILITY, image.durability(source)),
         (MAX_MESSAGE_BYTES, batch_bytes.as_str()),
     ];
+    let partitions = image.topics.by_name(source).into_iter().flat_map(|topic| topic.iter());
+    let replicas = partitions.map(|(_, partition)| partition.replication_factor()).max().unwrap_or(0);
+    // Only a topic with the default factor grows as brokers join.
+    let above_default = i16::try_from(replicas).ok().filter(|_| replicas > default_factor(image, None));
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: -1,
-        replication_factor: -1,
+        replication_factor: above_default.unwrap_or(-1),
         configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),
         ..Default::default()
     };

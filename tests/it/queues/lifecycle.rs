@@ -196,3 +196,24 @@ fn a_lock_survives_the_removal_of_a_follower() {
     assert_eq!(queues.json("queue receive q --wait 1s"), json!([]));
     assert_eq!(queues.acknowledge("q", &[locked], "accept").0, 200);
 }
+
+#[test]
+fn a_new_dead_letter_topic_has_the_replicas_of_its_source() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
+    (0..2).for_each(|node| cluster.launch_with(node, &["--set=default.replication.factor=1"]));
+    (0..2).for_each(|node| cluster.wait_ready(node));
+    let queues = Queues { api: Api::of(&cluster, 0), cluster };
+    queues.run("queue create q --replication-factor 2");
+    queues.run("queue create by-command --topic q");
+    assert_eq!(queues.api.request("PUT", "/share-groups/by-route", r#"{"topic_name":"q"}"#).0, 201);
+    queues.run("config set broker all errors.deadletterqueue.auto.create.topics.enable=true");
+    queues.run("config set group q errors.deadletterqueue.topic.name=dlq.by-broker --yes");
+    queues.run("queue send q a --header rookery.deliver.at=malformed");
+    for topic in ["dlq.by-command", "dlq.by-route", "dlq.by-broker"] {
+        queues.cluster.until(topic, || {
+            queues.post("q/receive", json!({ "wait_ms": 0 }));
+            queues.has_topic(topic).then_some(())
+        });
+        assert_eq!(queues.api.get(&format!("/topics/{topic}"))["replication_factor"], 2, "{topic}");
+    }
+}

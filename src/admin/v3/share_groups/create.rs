@@ -25,6 +25,7 @@ use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::create_topics::CreatableTopic;
 use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest};
+use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::{TopicId, TopicPartition};
 use rookery_raft::record::AclOperation::Describe;
@@ -118,7 +119,7 @@ pub async fn configure_queue(
 /// The broker configs that shape a new dead-letter topic.
 #[derive(Serialize, ToSchema)]
 pub struct DeadLetterRules {
-    /// The prefix of its name and the limits of its retention, by config name; empty if unset.
+    /// The prefix of its name, its default replicas and the limits of its retention; empty if unset.
     configs: BTreeMap<String, String>,
 }
 
@@ -133,7 +134,7 @@ pub struct DeadLetterRules {
 )]
 pub async fn get_dead_letter_rules(scope: Scope, _: NoQuery) -> Result<Json<DeadLetterRules>, Problem> {
     let mut steps = Steps::new(&scope.caller);
-    let mut names = vec![DEAD_LETTER_PREFIX];
+    let mut names = vec![DEAD_LETTER_PREFIX, DEFAULT_REPLICATION_FACTOR];
     names.extend(RETENTION_RULES.map(|rule| rule.max));
     let mut configs = BTreeMap::new();
     for name in names {
@@ -362,6 +363,12 @@ impl QueueAdmin for Steps {
         let is_visible = || exists().then_some(()).ok_or_else(|| refused(ErrorCode::RequestTimedOut));
         kafka.retry(Repeat::Idempotent, None, &|| Box::pin(std::future::ready(is_visible()))).await?;
         Ok(id)
+    }
+
+    async fn replication_factor(&mut self, topic: &str) -> Result<usize, Problem> {
+        let image = self.0.image();
+        let Some(topic) = image.topics.by_name(topic) else { return Ok(0) };
+        Ok(topic.iter().map(|(_, partition)| partition.replication_factor()).max().unwrap_or(0))
     }
 
     async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>, Problem> {
