@@ -20,7 +20,7 @@ use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_FSYNC, MESSAGE_BYTES_MAX};
-use rookery_raft::image::queue_topics::CREATED_TOPIC_IDS;
+use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, DELETED};
 use rookery_raft::record::ConfigResource;
 use std::collections::BTreeMap;
 
@@ -145,6 +145,8 @@ impl QueueSetup {
                 changes.entry(name.into()).or_insert_with(|| value.into());
             }
         }
+        let mut removals = vec![DELETED];
+        removals.retain(|name| effective.contains_key(*name) && !changes.contains_key(*name));
         effective.extend(changes.clone());
         let dead_letter_topic =
             effective.get(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty()).map(SmolStr::to_string);
@@ -167,7 +169,10 @@ impl QueueSetup {
         if mode == Mode::CreateNew && admin.group(&queue).await?.is_some() {
             return Err(A::taken(&queue));
         }
-        admin.alter_configs(set(&group, &changes, false)).await?;
+        let mut edits: Vec<(SmolStr, Change)> = Vec::new();
+        edits.extend(changes.into_iter().map(|(name, value)| (name, Change::Set(value))));
+        edits.extend(removals.into_iter().map(|name| (SmolStr::new(name), Change::Delete)));
+        admin.alter_configs(configs::alter(&group, edits, false)).await?;
         let reset = effective.get(OFFSET_RESET).map_or("earliest", SmolStr::as_str);
         if !consumed.contains(&topic) && !subscribe(admin, &queue, &topic, reset).await? {
             warnings.push(format!(

@@ -335,13 +335,23 @@ fn a_queue_that_a_receive_creates_honours_delays_and_dead_letters_malformed_ones
     });
     assert_eq!(queues.json("queue delete t")["deleted_topics"], json!(["dlq.t"]));
 
-    queues.run("config set broker all topic.rules.name.pattern=t");
     let (status, problem) = queues.post("t/receive", json!({}));
+    assert!(status == 404 && !queues.run("topic list").contains("dlq.t"), "a deleted queue returns: {problem}");
+
+    queues.run("config set broker all topic.rules.name.pattern=t");
+    let (status, problem) = queues.post("other/receive", json!({ "topics": ["t"] }));
     let detail = problem["detail"].as_str().unwrap();
     assert!(status == 404 && detail.contains("rookery queue create") && detail.contains("name.pattern"), "{problem}");
     assert_eq!(queues.json("queue list"), json!([]));
     queues.run("queue create t --no-dead-letter-topic");
     assert_eq!(queues.finish("t", 1, "accept"), ["now"]);
+    assert_eq!(queues.api.get("/groups/t/configs/rookery.share.deleted")["value"], "false");
+
+    // As during a deletion, when only the partition's leader can refuse a receive.
+    queues.run("config set group t rookery.share.deleted=true --yes");
+    queues.run("group delete t");
+    assert_eq!(queues.post("t/receive", json!({})).0, 404);
+    assert_eq!(queues.json("queue list"), json!([]));
 }
 
 #[test]

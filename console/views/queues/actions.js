@@ -95,10 +95,9 @@ async function deleteQueue(name, keep_topics) {
   const { deleted_topics, kept_topics } = await api.post(DELETE, { path, body: { keep_topics, dry_run: true } });
   const deleted = deleted_topics.map((topic) => html` <strong>Topic ${topic} is deleted with all records.</strong>`);
   const kept = kept_topics.map(({ topic_name, reason }) => ` Topic ${topic_name} stays: ${reason}.`);
-  const receivers = kept.length > 0 ? " Stop its HTTP receivers first: a receive creates the queue again." : "";
   await confirmDestructive({
     title: `Delete queue ${name}?`,
-    loses: html`The queue loses its delivery state and configs.${deleted}${kept}${receivers}`,
+    loses: html`The queue loses its delivery state and configs.${deleted}${kept}`,
     action: "Delete queue",
     typeName: deleted.length > 0 ? name : "",
     async onConfirm() {

@@ -12,7 +12,7 @@ use super::{
 use crate::controller::topic_rules;
 use crate::ids::NodeId;
 use crate::image::mirrors::READ_ONLY;
-use crate::image::queue_topics::{CREATED_TOPIC_IDS, MIRRORED_TOPICS};
+use crate::image::queue_topics::{CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS};
 use crate::image::schema_configs::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
 use crate::image::{MetadataImage, config_def, retention_hold};
@@ -183,7 +183,7 @@ impl ConfigControl<'_> {
 /// Whether this is one of Rookery's own configs that guard against data loss. AlterConfigs keeps
 /// these if the request omits them.
 fn is_protection(name: &str) -> bool {
-    [topic_rules::DELETION_PROTECTION, READ_ONLY, CREATED_TOPIC_IDS, MIRRORED_TOPICS].contains(&name)
+    [topic_rules::DELETION_PROTECTION, READ_ONLY, CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS].contains(&name)
         || name.starts_with(topic_rules::PREFIX)
         || name.starts_with(retention_hold::PREFIX)
 }
@@ -202,6 +202,7 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (topic_rules::PREFIX, FeatureLevel::METADATA_8),
         (topic_rules::DELETION_PROTECTION, FeatureLevel::METADATA_8),
         (CREATED_TOPIC_IDS, FeatureLevel::METADATA_9),
+        (DELETED, FeatureLevel::METADATA_9),
         (MIRRORED_TOPICS, FeatureLevel::METADATA_9),
         (retention_hold::PREFIX, FeatureLevel::METADATA_9),
         (config_def::APPLY_PASSWORDS, FeatureLevel::METADATA_9),

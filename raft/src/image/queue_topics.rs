@@ -21,6 +21,9 @@ pub const CREATED_TOPIC_IDS: &str = "rookery.share.created.topic.ids";
 /// The group config in which a mirror lists the copies of the topics that wait for the queue on the
 /// source, as `ID:RETENTION_MS` and separated by commas. Needs `metadata.version` 9.
 pub const MIRRORED_TOPICS: &str = "rookery.share.mirrored.topics";
+/// The group config that a deleted queue leaves if one of its topics stays. A receive that created
+/// the group again would deliver the finished records. Needs `metadata.version` 9.
+pub const DELETED: &str = "rookery.share.deleted";
 
 /// The value of [`MIRRORED_TOPICS`]: the `retention.ms` that the mirror has given each topic.
 pub type MirroredTopics = BTreeMap<TopicId, i64>;
@@ -74,6 +77,12 @@ impl QueueConfigs {
 /// The topics that were created for a queue. They may have been deleted since.
 pub fn created(image: &MetadataImage, queue: &str) -> BTreeSet<TopicId> {
     QueueConfigs::of(image, queue).created
+}
+
+/// Whether the queue has been deleted, and not set up since.
+pub fn is_deleted(image: &MetadataImage, queue: &str) -> bool {
+    let set = image.configs.of(&ConfigResource { kind: ConfigResourceType::Group, name: queue.to_owned() });
+    set.and_then(|set| set.get(DELETED)).is_some_and(|value| value == "true")
 }
 
 /// The topics whose retention by time waits for the unfinished records of a queue.

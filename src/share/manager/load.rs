@@ -15,6 +15,7 @@ use crate::rpc::RpcError;
 use rookery_base::mutation::mutation;
 use rookery_coordinator::group::share::{LoadState, LoadedState, StateEnd};
 use rookery_protocol::error::ErrorCode;
+use rookery_raft::image::queue_topics;
 use rookery_replica::{OffsetSpec, ReplicaError};
 use rookery_storage::PartitionLog;
 use std::time::Duration;
@@ -36,7 +37,8 @@ pub(super) enum Purpose {
     Administration,
     /// Decides where the group starts.
     Member,
-    /// An HTTP consumer. Also creates the group, and by default starts at the earliest offset.
+    /// An HTTP consumer. Also creates the group, unless it is that of a deleted queue, and by
+    /// default starts at the earliest offset.
     Receiver,
 }
 
@@ -45,11 +47,12 @@ pub(super) async fn load(slot: &Slot) -> Result<Active, RpcError> {
     let log = slot.replica.log_as_leader(slot.leader_epoch)?;
     // A new leader cannot look up offsets yet (KIP-207). That matters only without stored state.
     let initial = initial_offset(slot, &policy).await;
+    let is_deleted = queue_topics::is_deleted(&slot.context.parts.replicas.image(), &slot.key.group_id);
     let request = LoadState {
         key: slot.key.clone(),
         leader_epoch: slot.leader_epoch,
         initial: initial.clone().ok().flatten().map(|offset| end_at(&log, offset)),
-        create_group: slot.purpose == Purpose::Receiver,
+        create_group: slot.purpose == Purpose::Receiver && !is_deleted,
     };
     let began = slot.context.arrival();
     let loaded = slot.context.parts.backend.load(request).await;

@@ -28,6 +28,7 @@ use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, In
 use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::{TopicId, TopicPartition};
+use rookery_raft::image::queue_topics;
 use rookery_raft::record::AclOperation::Describe;
 use rookery_raft::record::{ConfigResource, FeatureLevel};
 use rookery_security::acl::Action;
@@ -200,7 +201,7 @@ impl Drop for Claim<'_> {
 }
 
 /// The groups that were found to exist without a dead-letter config, and their latest receives.
-/// One that is deleted while its workers poll is created again as it was, without dead letters.
+/// One that loses only its delivery state while its workers poll is created again as it was.
 #[derive(Default)]
 pub struct KnownGroups(Mutex<BTreeMap<String, Instant>>);
 
@@ -234,6 +235,11 @@ pub async fn before_receive(api: &Api, scope: &Scope, group: &str, topics: &[Str
     if api.known_groups.contains(group, Instant::now()) || describe(&scope.caller, group).await?.is_some() {
         api.known_groups.insert(group, Instant::now());
         return Ok(());
+    }
+    // The current image, because the group may have been deleted since the request began.
+    if queue_topics::is_deleted(&scope.caller.image(), group) {
+        let detail = format!("queue `{group}` was deleted: create it again with `rookery queue create`");
+        return Err(Problem::not_found(detail).kafka(ErrorCode::GroupIdNotFound));
     }
     let refusal = |cause: &str| {
         let detail = format!(

@@ -5,6 +5,9 @@
 //! order, because each is found through the next. It removes only topics that the queue created and
 //! that are named after it, and only if every coordinator confirms that no other group uses them.
 //!
+//! If a consumed topic stays, so does the config [`queue_topics::DELETED`]. HTTP receivers are not
+//! members, so they may still be running.
+//!
 //! The redrive cursor, which records the dead letters that were delivered again (*redriven*), stays
 //! with the dead-letter topic, so that a later queue of the same name is not offered the dead
 //! letters that were redriven.
@@ -32,6 +35,7 @@ use rookery_raft::controller::topic_rules::{DELETION_PROTECTION, is_protected};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, queue_topics};
 use rookery_raft::record::AclOperation::{Delete, Describe};
+use rookery_raft::record::FeatureLevel;
 use rookery_security::acl::Action;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -90,9 +94,8 @@ pub async fn purge_queue(scope: Scope, _: NoQuery, _: JsonBody<PurgeRequest>) ->
 
 /// Delete a queue that has no members, with its configs and its own topics
 ///
-/// Its own topics are `QUEUE` and `dlq.QUEUE`, if it created them and no other group uses them. If
-/// its topic stays, stop its HTTP receivers first: a receive creates the queue again. Also needs
-/// Delete on the topics that it deletes.
+/// Its own topics are `QUEUE` and `dlq.QUEUE`, if it created them and no other group uses them. Its
+/// HTTP receivers get 404 from then on. Also needs Delete on the topics that it deletes.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/delete",
@@ -122,6 +125,15 @@ pub async fn delete_queue(
     };
     let plan = plan(&api, &scope, topics, request.keep_topics).await?;
     if !request.dry_run {
+        let validate_only = false;
+        // As the node, so that a topic that is hidden from the caller counts too.
+        let consumed = Steps::new(&caller.acting_as_node()).group(queue).await?.unwrap_or_default().topics;
+        if image.features.is_finalized(FeatureLevel::METADATA_9)
+            && consumed.iter().any(|name| !plan.deleted_topics.contains(name))
+        {
+            let mark = [(SmolStr::new(queue_topics::DELETED), Change::Set("true".into()))];
+            steps.alter_configs(configs::alter(&configs::of_group(queue), mark, validate_only)).await?;
+        }
         for name in &plan.deleted_topics {
             delete_topic(caller, named::topic(image, name)?.id).await?;
         }
@@ -131,7 +143,6 @@ pub async fn delete_queue(
             delete_group(&caller.acting_as_node(), &format!("{CURSOR_PREFIX}{queue}")).await?;
         }
         delete_group(caller, queue).await?;
-        let validate_only = false;
         steps.alter_configs(configs::alter(&configs::of_group(queue), removals, validate_only)).await?;
     }
     Ok(Json(plan))
@@ -140,6 +151,7 @@ pub async fn delete_queue(
 fn config_removals(image: &MetadataImage, queue: &str) -> Vec<(SmolStr, Change)> {
     let names = image.configs.of(&configs::of_group(queue)).into_iter().flat_map(|set| set.keys());
     let names = names.filter(|name| QUEUE_CONFIG_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+    let names = names.filter(|name| name.as_str() != queue_topics::DELETED);
     names.map(|name| (SmolStr::new(name), Change::Delete)).collect()
 }
 

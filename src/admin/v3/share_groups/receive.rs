@@ -62,8 +62,8 @@ pub struct ReceiveRequest {
 ///
 /// A record is delivered again unless it is acknowledged before its lock expires. The first receive
 /// creates the queue and its dead-letter topic, and starts at the earliest record unless the group
-/// sets `share.auto.offset.reset`. If the cluster has an authorizer, it returns 404 instead. Also
-/// needs Read on each topic.
+/// sets `share.auto.offset.reset`. If the cluster has an authorizer, or the queue was deleted, it
+/// returns 404 instead. Also needs Read on each topic.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/receive",
