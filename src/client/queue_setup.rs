@@ -90,8 +90,8 @@ pub enum Mode {
     /// Also gives the group those defaults of a queue that it does not override.
     Create,
     /// Like `Create`, but the group must not exist. Kafka cannot create one conditionally, so the
-    /// caller holds [`CREATION_CLAIM`]. Other creators take no claim, so the group is checked at the
-    /// start, and again right before the configs are set.
+    /// caller holds [`CREATION_CLAIM`]. Other creators take no claim, so the group is checked at
+    /// the start, and again right before the configs are set.
     CreateNew,
     /// The group must exist.
     Configure,
@@ -278,7 +278,7 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
 /// The highest replication factor among `topics`, if it exceeds the default. Otherwise a new topic
 /// keeps the default, with which it also grows as brokers join.
 async fn factor_above_default<A: QueueAdmin>(admin: &mut A, topics: &[String]) -> Result<Option<i16>, A::Error> {
-    let mut highest = 0;
+    let mut highest: usize = 0;
     for topic in topics {
         highest = highest.max(admin.replication_factor(topic).await?);
     }

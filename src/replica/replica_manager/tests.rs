@@ -356,7 +356,7 @@ async fn retention_does_not_use_a_report_that_a_redrive_may_have_outdated() {
     manager.set_reader_progress(Arc::<Reported>::downgrade(&progress));
     log.register(&manager, 1);
     log.append_and_publish(&manager, &alone("t", TOPIC));
-    let queue = vec![MetadataRecord::Config {
+    let queue = [MetadataRecord::Config {
         resource: ConfigResource { kind: ConfigResourceType::Group, name: "t".to_owned() },
         name: DeadLetterOwner::TOPIC_CONFIG.to_owned(),
         value: Some(String::new()),

@@ -123,7 +123,8 @@ async fn create(broker: &Broker, image: &MetadataImage, name: &str, source: &str
     let partitions = image.topics.by_name(source).into_iter().flat_map(|topic| topic.iter());
     let replicas = partitions.map(|(_, partition)| partition.replication_factor()).max().unwrap_or(0);
     // Only a topic with the default factor grows as brokers join.
-    let above_default = i16::try_from(replicas).ok().filter(|_| replicas > default_factor(image, None));
+    let default = default_factor(image, broker.config.topics.replication_factor);
+    let above_default = i16::try_from(replicas).ok().filter(|_| replicas > default);
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: -1,

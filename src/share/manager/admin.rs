@@ -49,7 +49,7 @@ pub enum Revival {
     Unfinished,
     /// It is about to be finished. Retry.
     Archiving,
-    /// It is below the log start.
+    /// It is below the log start, or retention is deleting it.
     Gone,
     /// The limit of waiting records or of memory is reached. Retry.
     Full,
@@ -93,8 +93,11 @@ impl ShareManager {
         let slot = self.current_slot(group, partition).await?;
         let redrive = slot.replica.begin_redrive();
         let (revivals, confirmation) = slot.update(|active, _| {
-            active.records.set_log_start(redrive.first_offset);
-            let revive = |&offset| match active.records.revive(offset) {
+            let mut revive_unclaimed = |offset: i64| match offset < redrive.first_offset {
+                true => Err(ReviveError::Deleted),
+                false => active.records.revive(offset),
+            };
+            let revive = |&offset: &i64| match revive_unclaimed(offset) {
                 Ok((_, true)) => Revival::Revived,
                 Ok((_, false)) => Revival::Unfinished,
                 Err(ReviveError::Busy) => Revival::Archiving,

@@ -147,7 +147,7 @@ pub async fn configure_queue(
 /// The broker configs that shape a new dead-letter topic.
 #[derive(Serialize, ToSchema)]
 pub struct DeadLetterRules {
-    /// The prefix of its name, its default replicas and the limits of its retention; empty if unset.
+    /// The prefix of its name, its default replicas and its retention limits; empty if unset.
     configs: BTreeMap<String, String>,
 }
 

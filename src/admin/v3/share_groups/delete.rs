@@ -94,8 +94,8 @@ pub async fn purge_queue(scope: Scope, _: NoQuery, _: JsonBody<PurgeRequest>) ->
 
 /// Delete a queue that has no members, with its configs and its own topics
 ///
-/// Its own topics are `QUEUE` and `dlq.QUEUE`, if it created them and no other group uses them. Its
-/// HTTP receivers get 404 from then on. Also needs Delete on the topics that it deletes.
+/// Its own topics are `QUEUE` and `dlq.QUEUE`, if it created them and no other group uses them. If
+/// its topic stays, a receive returns 404. Also needs Delete on the topics that it deletes.
 #[utoipa::path(
     post,
     path = "/v3/clusters/{cluster_id}/share-groups/{share_group_id}/delete",
