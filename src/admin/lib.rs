@@ -273,6 +273,7 @@ struct Api {
     /// The one permit to collect a support bundle, whose parts are held outside `memory`.
     support_bundles: Arc<Semaphore>,
     known_groups: Arc<v3::KnownGroups>,
+    new_queues: Arc<v3::NewQueues>,
     bounds: Bounds,
     memory: Memory,
     decompressors: Decompressors,
@@ -343,6 +344,7 @@ fn router_with(config: AdminConfig, bounds: Bounds, callers: Arc<Callers>, topic
         redrive: Arc::default(),
         support_bundles: Arc::new(Semaphore::new(1)),
         known_groups: Arc::default(),
+        new_queues: Arc::default(),
         memory: memory.clone(),
         decompressors: config.decompressors,
         topic_configs,

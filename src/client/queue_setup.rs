@@ -20,7 +20,7 @@ use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::TopicId;
 use rookery_raft::image::config_def::{DURABILITY, DURABILITY_FSYNC, MESSAGE_BYTES_MAX};
-use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, CREATION_CLAIM, DELETED};
+use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, DELETED};
 use rookery_raft::record::ConfigResource;
 use std::collections::BTreeMap;
 
@@ -89,9 +89,8 @@ pub struct QueueGroup {
 pub enum Mode {
     /// Also gives the group those defaults of a queue that it does not override.
     Create,
-    /// Like `Create`, but the group must not exist. Kafka cannot create one conditionally, so the
-    /// caller holds [`CREATION_CLAIM`]. Other creators take no claim, so the group is checked at
-    /// the start, and again right before the configs are set.
+    /// Like `Create`, but the group must not exist. Kafka cannot create one conditionally, so this
+    /// is checked at the start, and again right before the configs are set.
     CreateNew,
     /// The group must exist.
     Configure,
@@ -147,8 +146,6 @@ impl QueueSetup {
             }
         }
         let mut removals = vec![DELETED];
-        // This completes a creation that was interrupted.
-        removals.extend((mode == Mode::Create).then_some(CREATION_CLAIM));
         removals.retain(|name| effective.contains_key(*name) && !changes.contains_key(*name));
         effective.extend(changes.clone());
         let dead_letter_topic =

@@ -12,7 +12,7 @@ use super::{
 use crate::controller::topic_rules;
 use crate::ids::NodeId;
 use crate::image::mirrors::READ_ONLY;
-use crate::image::queue_topics::{CREATED_TOPIC_IDS, CREATION_CLAIM, DELETED, MIRRORED_TOPICS};
+use crate::image::queue_topics::{CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS};
 use crate::image::schema_configs::{FORMAT_VALIDATION, VALIDATION_CONFIGS};
 use crate::image::tiering_configs::REMOTE_STORAGE_ENABLE;
 use crate::image::{MetadataImage, config_def, retention_hold};
@@ -116,9 +116,6 @@ impl ConfigControl<'_> {
             }
             config_def::validate(resource, name, value)?;
             check_finalized(batch.image(), name, value)?;
-            if name == CREATION_CLAIM && present.contains_key(name) {
-                return Err(ControllerError::PolicyViolation(format!("another request holds {CREATION_CLAIM}")));
-            }
             set(name, Some(value));
         }
         // `SUSPENDED` is the controller's own note on a topic (`internal_growth`). Clients cannot
@@ -205,7 +202,6 @@ pub(super) fn check_finalized(image: &MetadataImage, name: &str, value: &str) ->
         (topic_rules::PREFIX, FeatureLevel::METADATA_8),
         (topic_rules::DELETION_PROTECTION, FeatureLevel::METADATA_8),
         (CREATED_TOPIC_IDS, FeatureLevel::METADATA_9),
-        (CREATION_CLAIM, FeatureLevel::METADATA_9),
         (DELETED, FeatureLevel::METADATA_9),
         (MIRRORED_TOPICS, FeatureLevel::METADATA_9),
         (retention_hold::PREFIX, FeatureLevel::METADATA_9),

@@ -21,9 +21,6 @@ pub const CREATED_TOPIC_IDS: &str = "rookery.share.created.topic.ids";
 /// The group config in which a mirror lists the copies of the topics that wait for the queue on the
 /// source, as `ID:RETENTION_MS` and separated by commas. Needs `metadata.version` 9.
 pub const MIRRORED_TOPICS: &str = "rookery.share.mirrored.topics";
-/// The group config that a request holds while it creates a queue that must be new. The controller
-/// never replaces its value with another. Needs `metadata.version` 9.
-pub const CREATION_CLAIM: &str = "rookery.share.creation.claim";
 /// The group config that a deleted queue leaves if one of its topics stays. A receive that created
 /// the group again would deliver the finished records. Needs `metadata.version` 9.
 pub const DELETED: &str = "rookery.share.deleted";

@@ -37,7 +37,7 @@ mod v2;
 mod writer;
 
 pub(super) use groups::screaming;
-pub(super) use share_groups::{KnownGroups, Steps};
+pub(super) use share_groups::{KnownGroups, NewQueues, Steps};
 
 use super::{Api, Problem};
 use axum::extract::Request;

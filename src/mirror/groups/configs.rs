@@ -19,7 +19,7 @@ use rookery_coordinator::group::mirrored::Selection;
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 use rookery_raft::image::config_def::{definition, validate};
-use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, CREATION_CLAIM, DELETED, MIRRORED_TOPICS, QueueConfigs};
+use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS, QueueConfigs};
 use rookery_raft::mirror::{CoordinatorChange, CopiedEntry};
 use rookery_raft::record::{ConfigResourceType, FeatureLevel};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,9 +86,7 @@ pub async fn read(
             }
             found.queues.insert(id.clone(), QueueConfigs::new(|name| configs.get(name).map(String::as_str)));
             // These record what happened on the source. The copies of the topics have other ids.
-            configs.retain(|name, _| {
-                ![CREATED_TOPIC_IDS, CREATION_CLAIM, DELETED, MIRRORED_TOPICS].contains(&name.as_str())
-            });
+            configs.retain(|name, _| ![CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS].contains(&name.as_str()));
         }
     }
     Ok(found)

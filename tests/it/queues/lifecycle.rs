@@ -39,14 +39,6 @@ fn one_request_creates_a_queue_and_a_repeat_completes_it() {
     assert_eq!(queues.acknowledge("q", &[record], "reject").0, 200);
     queues.wait_until_drained("q");
     assert_eq!(queues.cluster.consume("dlq.q"), ["a"]);
-
-    let create_new = || queues.api.request("PUT", "/share-groups/new", r#"{"only_new":true}"#).0;
-    let claim = || queues.api.get("/groups/new/configs/rookery.share.creation.claim")["value"].take();
-    queues.run("config set group new rookery.share.creation.claim=another-node --yes");
-    assert_eq!((create_new(), queues.has_topic("new")), (409, false));
-    queues.run("queue create new");
-    assert_eq!(create_new(), 409);
-    queues.cluster.until("no claim is left", || claim().as_str().is_none_or(str::is_empty).then_some(()));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::ConfigType::{self, *};
 use super::Effect::{Does, Nothing};
 use super::broker::{STICKY_ONLY, TELEMETRY};
 use super::{ConfigDef, INT};
-use crate::image::queue_topics::{CREATED_TOPIC_IDS, CREATION_CLAIM, DELETED, MIRRORED_TOPICS};
+use crate::image::queue_topics::{CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS};
 
 /// The group config in which `rookery apply` records the resources that one owner has declared or
 /// created.
@@ -41,7 +41,6 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     does(APPLY_CREATED, Text, "", "hashes of the resources that an owner of `rookery apply` holds; only that command should set it"),
     does(APPLY_PASSWORDS, Password, "", "hashes of the passwords that brokers have applied from `apply.files`; only brokers should set it"),
     does(CREATED_TOPIC_IDS, List, "", "ids of the topics that were created for this queue; only the setup of a queue should set it"),
-    does(CREATION_CLAIM, Text, "", "id of the request that is creating this queue with `only_new`; only that request should set it"),
     does("rookery.share.delay.header.enable", Boolean, "false", "deliver a record no earlier than its header `rookery.deliver.at` (Unix milliseconds or an RFC 3339 time)"),
     def("rookery.share.delay.max.ms", Int(0, INT), "86400000", "a delay is never shortened"),
     does(DELETED, Boolean, "false", "keep HTTP receives from creating this queue again; only the deletion of a queue should set it"),

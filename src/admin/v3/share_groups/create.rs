@@ -10,6 +10,7 @@ use crate::queues::{pending_dead_letters, shares_dead_letter_topic};
 use crate::v3::topics::CHANGE_MAX_MS;
 use crate::{Api, Caller, Problem, named};
 use axum::Json;
+use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use rookery_client::group_description::GroupType;
@@ -27,13 +28,13 @@ use rookery_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, In
 use rookery_raft::controller::capped_topics::DEFAULT_REPLICATION_FACTOR;
 use rookery_raft::controller::topic_rules::RETENTION_RULES;
 use rookery_raft::ids::{TopicId, TopicPartition};
-use rookery_raft::image::queue_topics::{self, CREATION_CLAIM};
+use rookery_raft::image::queue_topics;
 use rookery_raft::record::AclOperation::Describe;
 use rookery_raft::record::{ConfigResource, FeatureLevel};
 use rookery_security::acl::Action;
 use rookery_share::rpc::ShareRouter;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 use utoipa::ToSchema;
@@ -83,6 +84,7 @@ pub struct QueueResponse {
     responses((status = 201, body = QueueResponse), (status = 200, body = QueueResponse))
 )]
 pub async fn create_queue(
+    State(api): State<Api>,
     scope: Scope,
     _: NoQuery,
     JsonBody(request): JsonBody<QueueRequest>,
@@ -90,37 +92,8 @@ pub async fn create_queue(
     if !request.only_new {
         return set_up(scope, request, Mode::Create).await;
     }
-    // A task, so that the claim is released even if the client disconnects.
-    let task = tokio::spawn(create_new(scope, request));
-    task.await.map_err(|_| Problem::unavailable("the creation was interrupted: retry"))?
-}
-
-/// Holds the claim during the setup, so that only one such request succeeds on all nodes.
-async fn create_new(scope: Scope, request: QueueRequest) -> Result<(StatusCode, Json<QueueResponse>), Problem> {
-    if !scope.image.features.is_finalized(FeatureLevel::METADATA_9) {
-        return set_up(scope, request, Mode::CreateNew).await;
-    }
-    let queue = group_id(&scope)?.to_owned();
-    let mut steps = Steps::new(&scope.caller);
-    let id = SmolStr::new(rand::random::<u64>().to_string());
-    match steps.alter_configs(set_claim(&queue, Some(id))).await {
-        Err(problem) if problem.is(ErrorCode::PolicyViolation) => {
-            return Err(Problem::conflict(format!(
-                "another request is creating queue `{queue}`; if it was interrupted, run `rookery queue create`"
-            )));
-        }
-        claimed => claimed?,
-    }
-    let result = set_up(scope, request, Mode::CreateNew).await;
-    if let Err(problem) = steps.alter_configs(set_claim(&queue, None)).await {
-        tracing::warn!(?queue, cause = %problem.detail, "failed to remove {CREATION_CLAIM}");
-    }
-    result
-}
-
-fn set_claim(queue: &str, id: Option<SmolStr>) -> IncrementalAlterConfigsRequest {
-    let validate_only = false;
-    configs::alter(&configs::of_group(queue), [(SmolStr::new(CREATION_CLAIM), id)], validate_only)
+    let _claim = api.new_queues.claim(group_id(&scope)?)?;
+    set_up(scope, request, Mode::CreateNew).await
 }
 
 /// Change the settings of a queue
@@ -200,6 +173,31 @@ async fn earlier_dead_letters(caller: &Caller, queue: &str) -> Option<String> {
             counted(count, "dead letter")
         )
     })
+}
+
+/// The queues that this node is creating with `only_new`, so that one of two such requests fails.
+#[derive(Default)]
+pub struct NewQueues(Mutex<BTreeSet<String>>);
+
+/// Releases its name when it is dropped.
+struct Claim<'q> {
+    queues: &'q NewQueues,
+    name: String,
+}
+
+impl NewQueues {
+    fn claim(&self, name: &str) -> Result<Claim<'_>, Problem> {
+        if !self.0.lock().insert(name.to_owned()) {
+            return Err(Problem::conflict(format!("another request is creating queue `{name}`")));
+        }
+        Ok(Claim { queues: self, name: name.to_owned() })
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.queues.0.lock().remove(&self.name);
+    }
 }
 
 /// The groups that were found to exist without a dead-letter config, and their latest receives.

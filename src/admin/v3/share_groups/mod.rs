@@ -42,7 +42,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use utoipa_axum::router::OpenApiRouter;
 
-pub use create::{KnownGroups, Steps};
+pub use create::{KnownGroups, NewQueues, Steps};
 
 /// The most records that one request receives, acknowledges, lists or redrives.
 const RECORDS_MAX: usize = 500;
