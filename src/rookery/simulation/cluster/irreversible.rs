@@ -9,6 +9,7 @@
 
 mod ledger;
 
+use super::faults::Fault;
 use super::machine::Machine;
 use super::tests::assert_seeds_cover;
 use super::{HEALED_WITHIN, Seen, Violation, World, run_world, tiering};
@@ -199,6 +200,8 @@ impl World {
         ledger.write(self, 20..30)?;
         self.pass(1_000)?;
         ledger.check(self)?;
+        // A hold ends by design when a disk is almost full.
+        self.fault_kinds.retain(|fault| !matches!(fault, Fault::FullDisk));
         for offset in [5, 15] {
             ledger.commit(self, offset)?;
             self.lossless_faults(1_500)?;
