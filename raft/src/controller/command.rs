@@ -99,6 +99,7 @@ impl ControllerCommand {
             // A stamp proves that the level was finalized, even if the image was rolled back.
             Self::Stamped(_) => return Ok(()),
             Self::Mirror(MirrorCommand::Inherit { .. }) => FeatureLevel::METADATA_9,
+            Self::Security(SecurityCommand::CreateFirstUsers(_)) => FeatureLevel::METADATA_9,
             Self::Mirror(MirrorCommand::Attach { .. }) => FeatureLevel::METADATA_8,
             Self::Mirror(command) if command.copies_users() => FeatureLevel::METADATA_8,
             Self::Security(SecurityCommand::ImportUsers(_)) => FeatureLevel::METADATA_8,

@@ -1,7 +1,8 @@
 //! Creates the SCRAM users that the settings give a new cluster, before the node serves clients.
 //!
-//! As with Kafka's `--add-scram`, only the initial voters do so, at their first start. So neither a
-//! restart nor a new node restores a deleted user or an old password.
+//! As with Kafka's `--add-scram`, only the initial voters do so, at their first start. That start
+//! can be repeated much later, so the controller creates each user only once. Thus no node restores
+//! a deleted user or an old password.
 
 use super::context::NodeContext;
 use super::error::StartError;
@@ -31,13 +32,18 @@ pub async fn create(node: &NodeContext, me: QuorumNodeId) -> Result<(), StartErr
     let channel = SecurityChannel::new(node);
     let mut stall = channel.channel.stalls().guard(Work::new(Kind::Metadata, "create the first SCRAM users"));
     let results = loop {
-        match channel.send(SecurityCommand::ImportUsers(users.clone())).await {
+        match channel.send(SecurityCommand::CreateFirstUsers(users.clone())).await {
             Ok(SecurityResponse::Results(results)) => break results,
             Ok(_) => return Err(refused("unexpected response")),
             Err(ChannelError::Refused(
                 ControllerError::InvalidRequest(why) | ControllerError::PolicyViolation(why),
             )) => {
                 return Err(refused(&why));
+            }
+            // A node of an older release has formed the cluster, and is upgraded only later.
+            Err(ChannelError::Refused(ControllerError::UnsupportedVersion(why))) => {
+                tracing::warn!(%why, "cannot create the first SCRAM users: create them with `rookery user`");
+                return Ok(());
             }
             Err(error) => stall.failed(error),
         }
@@ -49,7 +55,7 @@ pub async fn create(node: &NodeContext, me: QuorumNodeId) -> Result<(), StartErr
                 tracing::info!(user = user.name.as_str(), "created a SCRAM user");
                 node.security.audit.node_change("CreateFirstUser", &format!("User:{}", user.name));
             }
-            // Another voter was faster.
+            // Another voter or an earlier start was faster.
             Err(SecurityError::UserExists) => {}
             Err(error) => return Err(refused(&error.to_string())),
         }

@@ -9,7 +9,8 @@
 //! - An item that fails writes nothing. The other items of its command still apply.
 //! - Repeating a command, as a broker does after a controller change, creates no duplicate.
 //! - A command, and each kind of state, has a size limit.
-//! - The first admin is created at most once in a cluster, even if it is deleted later.
+//! - The first admin, and each first user, is created at most once in a cluster, even if it is
+//!   deleted later.
 
 mod acls;
 mod audit_anchors;
@@ -110,6 +111,9 @@ pub enum SecurityCommand {
     AlterMemberships(MembershipChange),
     /// Like `CreateToken`, with the groups that its owner has claimed (`metadata.version` 8).
     CreateTokenInGroups(NewToken, UserGroups),
+    /// Like `ImportUsers`, but only once for each name (`metadata.version` 9). A user that has been
+    /// deleted since fails with `UserExists`.
+    CreateFirstUsers(Vec<ScramUser>),
 }
 
 /// The result of a [`SecurityCommand`].
@@ -172,6 +176,7 @@ impl Controller {
             Command::DeleteAcls(filters) => Response::DeletedAcls(control.delete_acls(&bounded(filters)?)),
             Command::AlterScram(changes) => Response::Results(control.alter_scram(&bounded(changes)?)),
             Command::ImportUsers(users) => Response::Results(control.import_users(&bounded(users)?)),
+            Command::CreateFirstUsers(users) => Response::Results(control.create_first_users(&bounded(users)?)),
             Command::AlterQuotas { changes, validate_only } => {
                 let results = control.alter_quotas(&bounded(changes)?);
                 if validate_only {

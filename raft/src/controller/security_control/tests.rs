@@ -228,6 +228,21 @@ fn a_deleted_first_admin_is_not_created_again() {
     assert!(cluster.batch.image.scram.is_empty() && cluster.batch.image.acls.is_empty());
 }
 
+#[test]
+fn a_deleted_first_user_is_not_created_again() {
+    let mut cluster = Cluster::new();
+    let create = |names: &[&str]| {
+        let user = |name: &&str| ScramUser { credentials: vec![credential(name, 4096)], ..ScramUser::absent(name) };
+        CreateFirstUsers(names.iter().map(user).collect())
+    };
+    assert_eq!(cluster.codes(AlterScram(vec![ScramChange::Upsert(credential("earlier", 8192))])), [0]);
+    assert_eq!(cluster.codes(create(&["earlier", "gone", "kept"])), [92, 0, 0]);
+    assert_eq!(cluster.codes(AlterScram(vec![deletion("earlier"), deletion("gone")])), [0, 0]);
+    // From a voter that has crashed before it bound its directory, and names one more user.
+    assert_eq!(cluster.codes(create(&["earlier", "gone", "kept", "own"])), [92, 92, 0, 0]);
+    assert!(cluster.batch.image.scram.iter().map(|credential| credential.user.as_str()).eq(["kept", "own"]));
+}
+
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
 impl Cluster {

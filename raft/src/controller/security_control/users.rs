@@ -1,6 +1,9 @@
-//! Stores whole users whose credentials come from another cluster: by an import, or by a mirror.
+//! Stores whole users: those of an import or a mirror, and the *first users*, which the settings
+//! give a new cluster.
 //!
-//! An import only creates users. [`crate::mirror`] says which users a mirror may change.
+//! An import only creates users. [`crate::mirror`] says which users a mirror may change. A first
+//! user's credentials and a marker in [`StateTable::Bootstrap`] are one log entry. The marker is
+//! never removed, so no voter can restore a deleted user.
 
 use super::scram::{CREDENTIALS_MAX, ambiguous_salts, check_parameters, check_user, has_scram_pair, marker_key};
 use super::{SecurityControl, SecurityError, check_capacity};
@@ -60,17 +63,35 @@ impl SecurityControl<'_> {
     /// the command can be repeated.
     pub(super) fn import_users(&mut self, users: &[ScramUser]) -> Vec<Result<(), SecurityError>> {
         let mut seen = BTreeSet::new();
+        users.iter().map(|user| self.import_user(user, &mut seen)).collect()
+    }
+
+    pub(super) fn create_first_users(&mut self, users: &[ScramUser]) -> Vec<Result<(), SecurityError>> {
+        let mut seen = BTreeSet::new();
         let mut results = Vec::new();
         for user in users {
-            let stored = ScramUser::stored(self.image, &user.name);
-            results.push(user.check().and_then(|()| match seen.insert(&user.name) {
-                false => Err(SecurityError::DuplicateResource),
-                true if stored.exists() && stored.credentials != user.credentials => Err(SecurityError::UserExists),
-                true if stored.exists() => Ok(()),
-                true => self.replace_user(user),
-            }));
+            let marker = format!("first-user:{}", user.name);
+            let is_marked = self.image.configs.table(StateTable::Bootstrap).get(&marker).is_some();
+            let is_deleted = is_marked && !ScramUser::stored(self.image, &user.name).exists();
+            let result = if is_deleted { Err(SecurityError::UserExists) } else { self.import_user(user, &mut seen) };
+            if !is_marked && matches!(result, Ok(()) | Err(SecurityError::UserExists)) {
+                self.records.push(StateTable::Bootstrap.put(marker, "created"));
+            }
+            results.push(result);
         }
         results
+    }
+
+    /// `seen` holds the earlier names of the same command.
+    fn import_user(&mut self, user: &ScramUser, seen: &mut BTreeSet<String>) -> Result<(), SecurityError> {
+        user.check()?;
+        let stored = ScramUser::stored(self.image, &user.name);
+        match seen.insert(user.name.clone()) {
+            false => Err(SecurityError::DuplicateResource),
+            true if stored.exists() && stored.credentials != user.credentials => Err(SecurityError::UserExists),
+            true if stored.exists() => Ok(()),
+            true => self.replace_user(user),
+        }
     }
 
     fn replace_user(&mut self, user: &ScramUser) -> Result<(), SecurityError> {
