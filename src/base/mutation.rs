@@ -473,6 +473,10 @@ mod switch {
         DeleteRemovedUncompared,
         /// A damaged log goes offline although no other replica is in sync.
         LastCopyGivesUp,
+        /// The log of a removed replica is deleted although the leader has not read its own.
+        TrustUnreadLeader,
+        /// A log that an added replica has kept from an earlier assignment counts as a new copy.
+        TrustKeptLog,
         /// A leader adopts objects of another history that have its offsets and leader epochs.
         AdoptByOffsetAndEpoch,
         /// The sweep does not notice that an uploaded object is missing.

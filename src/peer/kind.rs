@@ -27,6 +27,7 @@ pub const DIVERGENCE: u16 = 4;
 pub const COPY: u16 = 5;
 pub const BATCH_RUN: u16 = 6;
 pub const TIGHT_DISKS: u16 = 7;
+pub const NEW_COPY: u16 = 8;
 pub const VERIFY: u16 = 0x100;
 pub const MARKER: u16 = 0x101;
 pub const OPEN_TRANSACTIONS: u16 = 0x102;

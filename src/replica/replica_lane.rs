@@ -6,7 +6,7 @@ use super::message::{
     ReplicaProgress, RunRequest, RunResponse,
 };
 use super::replica_manager::ReplicaManager;
-use super::replica_manager::{leader_epochs, tight_disks};
+use super::replica_manager::{leader_epochs, new_copies, tight_disks};
 use bytes::Bytes;
 use rookery_peer::{PeerError, PeerIdentity, PeerService, ServiceFuture, kind};
 use std::sync::{Arc, OnceLock};
@@ -80,7 +80,10 @@ impl PeerService for ReplicaLane {
                     }
                     _ => Ok(RunResponse::refused(&ReplicaError::InconsistentClusterId).encode()),
                 },
-                kind::DIVERGENCE => Ok(leader_epochs::serve(self.manager.get().map(|manager| &**manager), &body).await),
+                kind::DIVERGENCE => {
+                    Ok(leader_epochs::serve(self.manager.get().map(|manager| &**manager), from.node_id, &body).await)
+                }
+                kind::NEW_COPY => new_copies::serve(self.manager.get().map(|manager| &**manager), &body),
                 kind::TIGHT_DISKS => tight_disks::serve(self.manager.get().map(|manager| &**manager), &body),
                 _ => Err(PeerError::UnknownKind(kind)),
             }

@@ -43,6 +43,14 @@ impl Partition {
         self.has_in_sync_peer() && !awaits_election(&self.context.image.load(), &self.log())
     }
 
+    /// Whether the whole log was copied since the replica was added, and has no known damage
+    /// (`replica_manager/new_copies.rs`).
+    pub(crate) fn has_new_copy(&self) -> bool {
+        let role = self.role.read();
+        let log = &role.log;
+        role.was_added_empty && log.failure().is_none() && log.unreadable().is_none() && log.damaged().is_empty()
+    }
+
     /// Resumes a failed log that may be the last copy. If this returns true, the caller applies the
     /// topic's configs and the replica's role.
     pub(crate) fn resume_last_copy(&self) -> bool {

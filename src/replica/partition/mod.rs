@@ -180,6 +180,10 @@ pub(super) struct RoleState {
     /// Whether the replica has been in the ISR since the store was opened. If so, its log cannot
     /// come from a rolled-back disk.
     has_been_in_isr: bool,
+    /// Whether a reassignment is adding the replica.
+    is_adding: bool,
+    /// Whether the log was empty when the replica was last added.
+    was_added_empty: bool,
     /// The eligible leader replicas (KIP-966).
     elr: Box<[NodeId]>,
     /// This replica must not lead in this epoch or an earlier one, because it may have lost an
@@ -288,6 +292,8 @@ impl Partition {
                 read_limit: i64::MAX,
                 is_in_isr: false,
                 has_been_in_isr: false,
+                is_adding: false,
+                was_added_empty: false,
                 elr: Box::default(),
                 closed: false,
                 is_rebuilding: false,
@@ -409,6 +415,11 @@ impl Partition {
         let image = self.context.image.load();
         role.write_mode = image.write_mode(self.id);
         role.read_limit = image.read_limit(self.id);
+        let is_adding = image.partition(self.id).is_some_and(|now| now.adding.contains(&self.context.node));
+        if is_adding && !role.is_adding {
+            role.was_added_empty = role.log.local_start() >= role.log.offsets().log_end || mutation!(TrustKeptLog);
+        }
+        role.is_adding = is_adding;
         if self.context.shares_append_times() {
             role.log.store_append_times();
         }
@@ -602,6 +613,7 @@ impl Partition {
         role.log = Arc::clone(&log);
         role.closed = false;
         role.has_been_in_isr = false;
+        (role.is_adding, role.was_added_empty) = (false, false);
         role.failed_in = None;
         let waiting = self.stop_leading(None);
         {

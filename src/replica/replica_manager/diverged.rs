@@ -71,6 +71,9 @@ pub(super) struct DivergedLogs {
     comparison: ContentComparison,
     /// Limits the logs that request their leader's epochs at once.
     requests: Semaphore,
+    /// The same for removed replicas, whose leaders read for hours. Only free space waits for them,
+    /// so they must not delay a move or the replacement of a failed log.
+    removals: Semaphore,
     /// Apart from `requests`, so that a bucket that hangs delays no other log.
     listings: Semaphore,
     steps: Semaphore,
@@ -95,6 +98,7 @@ impl DivergedLogs {
             configs,
             comparison: ContentComparison::new(repair),
             requests: Semaphore::new(STEPS_MAX),
+            removals: Semaphore::new(STEPS_MAX),
             listings: Semaphore::new(STEPS_MAX),
             steps: Semaphore::new(STEPS_MAX),
             truncations: Semaphore::new(STEPS_MAX),

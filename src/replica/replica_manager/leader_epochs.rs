@@ -18,12 +18,31 @@ use rookery_raft::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
 use rookery_storage::{self as storage, IoBudget, IoClass, PartitionLog, ScrubStep};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 /// Requests where a position diverges from the leader's log. From `metadata.version` 7.
 const DIVERGENCE: Rpc<Request, Response> = Rpc::new(Lane::Replication, kind::DIVERGENCE);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const STEP_BYTES: usize = 1 << 20;
+const STEPS_MAX: usize = 4;
+/// Leaves time for the pause and the read within [`TIMEOUT`].
+const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Limits a leader's concurrent steps, however many brokers request them. So they keep to the I/O
+/// budget, and retries cannot use up the threads and the response memory while a disk hangs.
+pub(super) struct ScrubTurns {
+    for_failed: Arc<Semaphore>,
+    for_removed: Arc<Semaphore>,
+}
+
+impl ScrubTurns {
+    pub fn new() -> Self {
+        Self { for_failed: Arc::new(Semaphore::new(STEPS_MAX)), for_removed: Arc::new(Semaphore::new(STEPS_MAX)) }
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -51,11 +70,11 @@ enum Response {
     },
 }
 
-pub(crate) async fn serve(manager: Option<&ReplicaManager>, body: &[u8]) -> Vec<Bytes> {
-    message::encode(&respond(manager, body).await.unwrap_or(Response::Refused))
+pub(crate) async fn serve(manager: Option<&ReplicaManager>, requester: NodeId, body: &[u8]) -> Vec<Bytes> {
+    message::encode(&respond(manager, requester, body).await.unwrap_or(Response::Refused))
 }
 
-async fn respond(manager: Option<&ReplicaManager>, body: &[u8]) -> Option<Response> {
+async fn respond(manager: Option<&ReplicaManager>, requester: NodeId, body: &[u8]) -> Option<Response> {
     let request: Request = message::decode(body).ok()?;
     let manager = manager?;
     let partition = manager.partition(request.id)?;
@@ -71,7 +90,7 @@ async fn respond(manager: Option<&ReplicaManager>, body: &[u8]) -> Option<Respon
             return None;
         }
         if let Some(from) = request.scrub_from {
-            let step = scrub_step(manager, &partition, from).await?;
+            let step = scrub_step(manager, &partition, requester, from).await?;
             let next = step.next.filter(|next| *next < request.end_offset);
             // A log notes a limited number of damaged batches, so the step's own count matters too.
             if is_damaged_below(&log, request.end_offset) || (step.damaged > 0 && next.is_some()) {
@@ -89,16 +108,34 @@ fn is_damaged_below(log: &PartitionLog, end_offset: i64) -> bool {
     log.unreadable().is_some() || log.damaged().first().is_some_and(|damage| damage.last_offset < end_offset)
 }
 
-/// Validates the next batches, at the pace of a copy to a new replica. `None` if the read fails.
-async fn scrub_step(manager: &ReplicaManager, partition: &Partition, from: i64) -> Option<ScrubStep> {
+/// Validates the next batches, or none if too many steps are running. `None` if the read fails.
+async fn scrub_step(
+    manager: &ReplicaManager,
+    partition: &Partition,
+    requester: NodeId,
+    from: i64,
+) -> Option<ScrubStep> {
+    // A requester that is still a replica has a failed log, and cannot rejoin the ISR until that is
+    // replaced. A removed one only frees space, so it ranks below the copies of reassignments.
+    let is_replica = manager.table.image.load().partition(partition.id())?.replicas.contains(&requester);
+    let (class, turns) = match is_replica {
+        true => (IoClass::Copy, &manager.scrub_turns.for_failed),
+        false => (IoClass::Scrub, &manager.scrub_turns.for_removed),
+    };
+    let Ok(Ok(turn)) = timeout(TURN_TIMEOUT, Arc::clone(turns).acquire_owned()).await else {
+        return Some(ScrubStep { next: Some(from), ..ScrubStep::default() });
+    };
     let log = partition.log();
-    // The requester may have a failed log, and cannot rejoin the ISR until that is replaced.
-    let is_urgent = partition.with_leader(LeaderState::needs_follower_urgently) == Some(true);
+    let is_urgent = is_replica && partition.with_leader(LeaderState::needs_follower_urgently) == Some(true);
     let budget = if is_urgent { IoBudget::default() } else { log.io_budget() };
-    budget.turn(IoClass::Copy).await;
-    let max_bytes = budget.step_bytes(IoClass::Copy, STEP_BYTES);
+    budget.turn(class).await;
+    let max_bytes = budget.step_bytes(class, STEP_BYTES);
     let _memory = manager.context.config.response_budget.reserve(max_bytes, max_bytes).await;
-    let read = move || IoClass::Copy.run(|| log.scrub(from, max_bytes));
+    let read = move || {
+        // The read can outlast its request.
+        let _turn = turn;
+        class.run(|| log.scrub(from, max_bytes))
+    };
     storage::blocking(move || storage::in_background(is_urgent, read)).await?.ok()
 }
 

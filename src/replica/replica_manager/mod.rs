@@ -22,7 +22,7 @@
 //! | `RetentionHolds` | `retention_holds.rs`, `group_hold.rs`, `tight_disks.rs` | stops retention at the unfinished records of queues and named groups |
 //! | `Offload` | `offload.rs`, `uploaded.rs` | deletes the local records that the bucket confirms |
 //! | `Cleaner` | `cleaner/` | schedules log compaction |
-//! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs` | saves tails before a truncation or deletion; reports held logs |
+//! | `DivergedLogs` | `diverged.rs`, `leader_epochs.rs`, `new_copies.rs` | saves tails before a truncation or deletion; reports held logs |
 //! | `TieredLogs` | `tiered.rs` | rebuilds leaders and restarts followers from the bucket |
 //! | `Backfill` | `backfill.rs` | downloads what replicas lack of their local retention |
 //! | `ContentComparison` | `reused_epochs.rs` | finds divergence after a fork of the metadata |
@@ -69,6 +69,7 @@ pub(super) mod local_store;
 pub(super) mod log_mover;
 mod logs;
 mod maintenance;
+pub(super) mod new_copies;
 mod offload;
 mod open_transactions;
 mod placement;
@@ -193,6 +194,7 @@ pub struct ReplicaManager {
     produce_latency: Arc<LatencyMeter>,
     offsets: OffsetFinder,
     deleter: Arc<RecordDeleter>,
+    scrub_turns: leader_epochs::ScrubTurns,
     /// Built from `session_seed` when the metadata first names the cluster.
     service: OnceLock<Arc<ReplicaService>>,
     session_seed: u64,
@@ -336,6 +338,7 @@ impl ReplicaManager {
             offsets: OffsetFinder::new(table.clone(), config.replica.decompressors.clone()),
             deleter: Arc::new(RecordDeleter { node, table: table.clone(), sessions: events.sessions.clone() }),
             produce_latency: Arc::default(),
+            scrub_turns: leader_epochs::ScrubTurns::new(),
             service: OnceLock::new(),
             session_seed,
             config,

@@ -23,6 +23,7 @@ mod directories;
 
 use super::logs::Logs;
 use super::placement::Placement;
+use super::retired::InSyncRemoval;
 use super::signals::Signals;
 use super::store_failure::StoreFailure;
 use crate::context::ReplicaContext;
@@ -40,7 +41,7 @@ use rookery_base::stalls::{Kind, Work};
 use rookery_protocol::batch::RecordBatchHeader;
 use rookery_raft::controller::DiskSpace;
 use rookery_raft::delta::{LocalReplicaChanges, MetadataDelta, ReplicaChange};
-use rookery_raft::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionEpoch, TopicIdPartition};
+use rookery_raft::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::{ConfigResourceType, LeaderRecoveryState};
 use rookery_storage::{LogDirectory, PartitionLog, StorageError};
@@ -61,8 +62,8 @@ pub(super) struct RemainingWork {
     configs: bool,
     /// The store may hold stray logs: it was just opened, or it refused a deletion.
     pub strays: bool,
-    /// Tiered logs that need only the bucket's confirmation, with the epoch that removed them.
-    pub removed_in_sync: BTreeMap<TopicIdPartition, PartitionEpoch>,
+    /// Logs that need no comparison with the leader if an added replica has a new copy.
+    pub removed_in_sync: BTreeMap<TopicIdPartition, InSyncRemoval>,
 }
 
 pub(super) struct Reconciler {

@@ -23,12 +23,12 @@
 //! 4. During a quorum recovery, only failed logs are retired.
 //! 5. A tiered log also waits until the bucket has confirmed its records (`uploaded.rs`).
 //! 6. A log may be the last intact copy. So it is deleted only after another copy has passed its
-//!    checksums: a new replica's as it was copied, or else the leader's, which the leader reads for
-//!    the comparison (`leader_epochs.rs`). While that copy is damaged, the log stays. Records that
-//!    the other replica has left to the bucket have only the check of 5.
+//!    checksums: a new replica's as it was copied (`new_copies.rs`), or else the leader's, which
+//!    the leader reads for the comparison (`leader_epochs.rs`). While that copy is damaged, the log
+//!    stays. Records that the other replica has left to the bucket have only the check of 5.
 
 use rookery_base::mutation::mutation;
-use rookery_raft::ids::{LeaderEpoch, NodeId};
+use rookery_raft::ids::{LeaderEpoch, NodeId, PartitionEpoch};
 use rookery_raft::image::{MetadataImage, PartitionRegistration};
 use rookery_raft::record::FeatureLevel;
 use rookery_storage::{OffsetAndEpoch, PartitionLog};
@@ -39,8 +39,8 @@ use std::sync::Arc;
 pub(super) enum Proof {
     /// An operator deleted the topic; `strays.rs` explains how the broker knows.
     TopicDeleted,
-    /// See [`was_removed_in_sync`].
-    RemovedInSync,
+    /// See [`InSyncRemoval`]. One of the added replicas has a new copy.
+    RemovedInSync(OffsetAndEpoch),
     /// Before `metadata.version` 7, a leader cannot be compared and no tail can be saved.
     OtherLeader,
     /// The leader or an in-sync replica has every record, or has deleted it.
@@ -54,15 +54,17 @@ pub(super) enum Proof {
 impl Proof {
     pub fn end(self) -> Option<OffsetAndEpoch> {
         match self {
-            Self::TopicDeleted | Self::RemovedInSync | Self::OtherLeader => None,
-            Self::Replicated(end) | Self::TailSaved(end) | Self::TailWaived(end) => Some(end),
+            Self::TopicDeleted | Self::OtherLeader => None,
+            Self::RemovedInSync(end) | Self::Replicated(end) | Self::TailSaved(end) | Self::TailWaived(end) => {
+                Some(end)
+            }
         }
     }
 
     pub fn as_str(self) -> &'static str {
         match self {
             Self::TopicDeleted => "its topic was deleted",
-            Self::RemovedInSync => "it was reassigned while in sync with the leader",
+            Self::RemovedInSync(_) => "it was reassigned while in sync with the leader",
             Self::OtherLeader => "another broker leads",
             Self::Replicated(_) => "an in-sync replica has its records",
             Self::TailSaved(_) => "the records that the leader lacks are saved",
@@ -106,15 +108,24 @@ impl RetireReason {
     }
 }
 
-/// Whether `node` was in one ISR with the new leader until the very change that removed it. That
-/// leader then has every committed record, as in a failover, so an ordinary move saves no file.
-/// A new replica must have joined, whose copy has just passed its checksums: older ones may be
-/// damaged.
-pub(super) fn was_removed_in_sync(old: &PartitionRegistration, new: &PartitionRegistration, node: NodeId) -> bool {
-    new.partition_epoch == old.partition_epoch.next()
-        && old.isr.contains(&node)
-        && old.isr.contains(&new.leader)
-        && old.adding.iter().any(|id| new.isr.contains(id))
+/// A replica was in one ISR with the new leader until the very change that removed it. That leader
+/// then has every committed record, as in a failover, so an ordinary move saves no file.
+pub(super) struct InSyncRemoval {
+    /// The epoch of that change.
+    pub partition_epoch: PartitionEpoch,
+    /// The in-sync replicas that the reassignment has added.
+    pub added: Vec<NodeId>,
+}
+
+impl InSyncRemoval {
+    /// `None` unless the change from `old` to `new` has removed `node` in this way.
+    pub fn between(old: &PartitionRegistration, new: &PartitionRegistration, node: NodeId) -> Option<Self> {
+        let is_in_sync = new.partition_epoch == old.partition_epoch.next()
+            && old.isr.contains(&node)
+            && old.isr.contains(&new.leader);
+        let added = old.adding.iter().copied().filter(|id| new.isr.contains(id)).collect();
+        is_in_sync.then_some(Self { partition_epoch: new.partition_epoch, added })
+    }
 }
 
 /// Whether another broker leads, and nothing relies on the positions that `node` reported up to the

@@ -27,7 +27,7 @@ fn services(node: &NodeContext) -> PeerServices {
         .with(Lane::Controller, kind::COMMAND..=kind::COMMAND, controller.clone())
         .with(Lane::Heartbeat, kind::COMMAND..=kind::COMMAND, controller.clone())
         .with(Lane::Heartbeat, kind::CONTROLLER..=kind::CONTROLLER, controller)
-        .with(Lane::Replication, kind::FETCH..=kind::TIGHT_DISKS, Arc::new(node.replica_lane.clone()))
+        .with(Lane::Replication, kind::FETCH..=kind::NEW_COPY, Arc::new(node.replica_lane.clone()))
         .with(Lane::Replication, kind::VERIFY..=kind::OPEN_TRANSACTIONS, node.transaction_service.clone())
         .with(Lane::Replication, kind::SHARE_GROUPS, node.share_router.clone())
         .with(Lane::Replication, kind::BALANCER_POLL..=kind::BALANCER_DRY_RUN, Arc::new(node.balancer.clone()))

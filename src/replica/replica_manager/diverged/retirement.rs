@@ -3,18 +3,21 @@
 //! or those records (its *tail*) are saved to a file.
 
 use super::super::leader_epochs::LeaderEpochs;
+use super::super::new_copies::has_new_copy;
 use super::super::retired::{Proof, RetireReason, first_missing_in};
 use super::super::reused_epochs::ComparisonError;
 use super::super::uploaded::{confirm_uploaded, uploaded_offsets};
 use super::{DivergedLogs, PAUSE, retry_pause};
 use crate::partition::hold::{awaits_election, is_loss_accepted, tail_header};
 use rookery_base::backoff::Backoff;
+use rookery_base::mutation::mutation;
 use rookery_base::stalls::StallGuard;
 use rookery_raft::ids::{NodeId, TopicIdPartition};
 use rookery_storage::{self as storage, PartitionLog, StorageError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// The pauses between attempts. The first request often reaches the leader before the metadata
@@ -115,7 +118,7 @@ impl DivergedLogs {
         state: &mut Retirement,
     ) -> Result<Option<Proof>, ComparisonError> {
         let id = log.topic_id_partition();
-        let removed_in = self.reconciler.unfinished.lock().removed_in_sync.remove(&id);
+        let removal = self.reconciler.unfinished.lock().removed_in_sync.remove(&id);
         if why.needs_bucket(log)
             && uploaded_offsets(&self.context, log).is_some()
             && !awaits_election(&self.table.image.load(), log)
@@ -123,15 +126,24 @@ impl DivergedLogs {
             let _turn = self.listings.acquire().await;
             confirm_uploaded(&self.context, log).await?;
         }
-        let turn = self.requests.acquire().await;
+        let partition_epoch = self.table.image.load().partition(id).map(|state| state.partition_epoch);
+        if let Some(removal) = removal
+            && partition_epoch == Some(removal.partition_epoch)
+            && self.logs.copies(id).len() == 1
+            && log.held_from().is_none()
+        {
+            let end = log.end();
+            let _turn = self.requests.acquire().await;
+            // Evidence: the leader was in one ISR with this log, and a replica has just copied it.
+            if has_new_copy(&self.reconciler.streams.task_context.pool, id, &removal.added).await {
+                return Ok(Some(Proof::RemovedInSync(end)));
+            }
+        }
+        let turns = if matches!(why, RetireReason::Unassigned) { &self.removals } else { &self.requests };
+        let turn = turns.acquire().await;
         let image = self.table.image.load_full();
         if awaits_election(&image, log) {
             return Ok(None);
-        }
-        // The replica was in sync when it was removed, and the partition has not changed since.
-        let is_unchanged = image.partition(id).is_some_and(|now| Some(now.partition_epoch) == removed_in);
-        if is_unchanged && self.logs.copies(id).len() == 1 {
-            return Ok(Some(Proof::RemovedInSync));
         }
         if let Some(proof) = why.local_proof(&image, log) {
             return Ok(Some(proof));
@@ -142,12 +154,12 @@ impl DivergedLogs {
             RetireReason::Unassigned | RetireReason::Failed { .. } => {
                 let leader = self.leader_of(log, &image);
                 let scrub_from = state.scrubbed.get(&leader.leader).copied().unwrap_or(0);
-                match leader.first_missing(log, Some(scrub_from)).await {
+                match leader.first_missing(log, (!mutation!(TrustUnreadLeader)).then_some(scrub_from)).await {
                     Err(ComparisonError::Unscrubbed(from)) => {
                         drop(turn);
                         drop(image);
                         // This can take hours, so the next attempt repeats the other checks.
-                        self.await_scrub(log, &leader, from, state).await?;
+                        self.await_scrub(log, &leader, from, turns, state).await?;
                         return Ok(None);
                     }
                     missing => missing?,
@@ -185,12 +197,14 @@ impl DivergedLogs {
         log: &Arc<PartitionLog>,
         leader: &LeaderEpochs<'_>,
         mut from: i64,
+        turns: &Semaphore,
         state: &mut Retirement,
     ) -> Result<(), ComparisonError> {
         state.stall.succeeded();
+        tracing::info!(partition = %log.topic_id_partition(), from, "keeping a log until the leader has read its copy");
         while self.reconciler.retired(&self.table.image.load(), log).is_some() {
             state.scrubbed.insert(leader.leader, from);
-            let _turn = self.requests.acquire().await;
+            let _turn = turns.acquire().await;
             match leader.first_missing(log, Some(from)).await {
                 Err(ComparisonError::Unscrubbed(next)) => from = next,
                 result => return result.map(drop),

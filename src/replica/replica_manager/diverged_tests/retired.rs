@@ -43,16 +43,36 @@ async fn a_running_broker_holds_or_saves_a_removed_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_is_deleted_at_once_only_if_it_was_in_sync_and_a_new_one_replaces_it() {
+async fn the_leader_reads_its_copy_unless_a_new_copy_replaces_a_replica_that_was_in_sync() {
     let both = &[ME, OTHER][..];
-    let rows = [(both, Some(OTHER), "deleted"), (both, None, "ab"), (&[ME], Some(OTHER), "ab"), (&[OTHER], None, "ab")];
-    for (isr, adding, log) in rows {
+    for (keeps_log, isr, adding, log) in [
+        (false, both, Some(OTHER), "deleted"),
+        (true, both, Some(OTHER), "ab"),
+        (false, both, None, "ab"),
+        (false, &[ME], Some(OTHER), "ab"),
+        (false, &[OTHER], None, "ab"),
+    ] {
         let mut pair = Pair::new().await;
+        pair.run_for(Duration::from_secs(1)).await;
+        pair.assign(&[ME]);
+        if !keeps_log {
+            pair.until(|pair| pair.log(OTHER) == "deleted").await;
+        }
         pair.change(|change| {
             change.adding = Some(adding.into_iter().collect());
+            change.replicas = Some(both.iter().copied().collect());
+            change.directories = Some(both.iter().map(|_| DirectoryId::NONE).collect());
+        });
+        pair.until(|pair| pair.log(OTHER) == "ab").await;
+        pair.run_for(Duration::from_secs(1)).await;
+        pair.change(|change| {
             change.leader = Some(isr[0]);
             change.isr = Some(isr.iter().copied().collect());
         });
+        // Only a read finds this.
+        let store = &pair.brokers[&OTHER].store;
+        let newest = store.partitions().unwrap().into_iter().map(|stored| stored.id).max().unwrap();
+        store.corrupt_key(newest, pair.partition(OTHER).log().class(), 0);
         pair.change(|change| {
             change.leader = Some(OTHER);
             change.isr = Some([OTHER].into_iter().collect());
@@ -60,9 +80,8 @@ async fn a_replica_is_deleted_at_once_only_if_it_was_in_sync_and_a_new_one_repla
             change.replicas = Some([OTHER].into_iter().collect());
             change.directories = Some([DirectoryId::NONE].into_iter().collect());
         });
-        assert_eq!(pair.log(ME), log);
-        pair.run_for(Duration::from_millis(100)).await;
-        assert_eq!([pair.log(ME), pair.saved(ME)], ["deleted", ""]);
+        pair.until(|pair| pair.manager(ME).directory().log_count() == 0 || pair.reports(Kind::Storage)).await;
+        assert_eq!([pair.log(ME), pair.saved(ME)], [log, ""], "{keeps_log} {isr:?} {adding:?}");
     }
 }
 

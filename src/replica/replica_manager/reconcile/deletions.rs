@@ -2,7 +2,7 @@
 //! deleting it is safe (`retired.rs`). A log without a local proof is queued for `diverged.rs`,
 //! which retries for as long as the log is retired.
 
-use super::super::retired::{Proof, RetireReason, is_replaceable, was_removed_in_sync};
+use super::super::retired::{InSyncRemoval, Proof, RetireReason, is_replaceable};
 use super::super::strays::{Stray, stray};
 use super::super::uploaded::uploaded_offsets;
 use super::Reconciler;
@@ -69,25 +69,23 @@ impl Reconciler {
         let id = partition.id();
         let new = image.partition(id);
         let is_deferred = new.is_some() && image.cluster.history().is_recovering();
-        let is_in_sync = !is_deferred && new.is_some_and(|new| was_removed_in_sync(old, new, self.context.node));
+        let removal = new.and_then(|new| InSyncRemoval::between(old, new, self.context.node));
+        let mut removal = removal.filter(|_| !is_deferred && !partition.is_diverged());
         self.unfinished.lock().strays |= is_deferred;
         for log in self.logs.copies(id) {
             let is_used = Arc::ptr_eq(&log, &partition.log());
             let result = if new.is_none() {
                 // Evidence: this broker has applied the topic's deletion.
                 self.logs.delete(&log, Proof::TopicDeleted)
-            } else if is_used && is_in_sync && !partition.is_diverged() {
-                if uploaded_offsets(&self.context, &log).is_some() {
-                    self.unfinished.lock().removed_in_sync.insert(id, old.partition_epoch.next());
-                    self.context.diverged.add(id);
-                    continue;
-                }
-                // Evidence: the leader was in one ISR with this log.
-                self.logs.delete(&log, Proof::RemovedInSync)
             } else {
                 if is_used && partition.high_watermark() > log.stored_high_watermark() {
                     // If this is refused, the newest records are saved instead of held.
                     let _refused = log.checkpoint(partition.high_watermark());
+                }
+                if let Some(removal) = removal.take_if(|removal| is_used && !removal.added.is_empty()) {
+                    self.unfinished.lock().removed_in_sync.insert(id, removal);
+                    self.context.diverged.add(id);
+                    continue;
                 }
                 self.delete_or_compare(image, &log)
             };
