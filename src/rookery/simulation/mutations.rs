@@ -19,6 +19,7 @@ const SIMULATIONS: &[(&str, Simulation)] = &[
     ("lost_majority", |seed| cluster::recovery::lost_majority(seed).map(drop)),
     ("replaced_node", |seed| cluster::irreversible::replaced_node(seed).map(drop)),
     ("damaged_last_copy", |seed| cluster::irreversible::damaged_last_copy(seed).map(drop)),
+    ("removed_intact_copy", |seed| cluster::irreversible::removed_intact_copy(seed).map(drop)),
     ("old_snapshots", |seed| cluster::irreversible::old_snapshots(seed).map(drop)),
     ("lost_object", |seed| cluster::irreversible::lost_object(seed).map(drop)),
     ("wrong_clock", |seed| cluster::irreversible::wrong_clock(seed).map(drop)),

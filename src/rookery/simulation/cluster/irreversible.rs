@@ -39,6 +39,11 @@ pub(crate) fn damaged_last_copy(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, World::run_damaged_last_copy).0
 }
 
+/// A reassignment removes the only replica without damage, which no read has found yet.
+pub(crate) fn removed_intact_copy(seed: u64) -> Result<Seen, Violation> {
+    run_world(seed, false, |world| world.run_removed_intact_copy(seed % 2 == 1)).0
+}
+
 /// A tiered cluster returns to snapshots that are older than the restore window.
 pub(crate) fn old_snapshots(seed: u64) -> Result<Seen, Violation> {
     run_world(seed, false, |world| world.run_old_snapshots(seed % 3)).0
@@ -99,18 +104,52 @@ impl World {
         ledger.write(self, 50..70)?;
         self.crash(dead, UNTIL_HEALED);
         ledger.until(self, "one replica in sync", |p| p.isr.len() == 1)?;
-        let offset = self.rng.random_range(1..30);
-        let machine = &self.machines[survivor];
-        let class = machine.replica(ledger.id).expect("it leads").log().class();
-        let newest = machine.store.partitions().expect("it is online").into_iter().map(|stored| stored.id).max();
-        machine.store.corrupt_key(newest.expect("it has the log"), class, offset);
-        ledger.damaged = Some(offset);
+        ledger.damaged = Some(self.damage_index(&ledger, survivor));
         ledger.reassign(self, &[survivor, dead, third])?;
         self.pass(3_000)?;
         ledger.check(self)?;
         // The intact copy returns.
         ledger.damaged = None;
         self.end_with_ledger(ledger)
+    }
+
+    /// Lowers the replication factor, or `moves_back` to a broker that has kept its log.
+    fn run_removed_intact_copy(&mut self, moves_back: bool) -> Result<Seen, Violation> {
+        let [intact, damaged, _] = self.draw_machines();
+        let mut ledger = Ledger::create(self, &[intact, damaged], &[])?;
+        ledger.write(self, 50..70)?;
+        if moves_back {
+            // Without a checkpoint, the start would replay the log and find the damage.
+            self.pass(6_000)?;
+            self.crash(damaged, UNTIL_HEALED);
+            ledger.until(self, "one replica in sync", |p| p.isr.len() == 1)?;
+            ledger.reassign(self, &[intact])?;
+            ledger.until(self, "one replica", |p| p.replicas.len() == 1)?;
+        }
+        ledger.damaged = Some(self.damage_index(&ledger, damaged));
+        ledger.reassign(self, &[damaged])?;
+        self.heal();
+        let node = self.machines[intact].id;
+        ledger.until(self, "the removal", |p| !p.replicas.contains(&node))?;
+        self.pass(1_000)?;
+        ledger.check(self)?;
+        // The intact copy returns.
+        ledger.damaged = None;
+        ledger.reassign(self, &[damaged, intact])?;
+        self.pass(3_000)?;
+        ledger.check(self)?;
+        self.end_with_ledger(ledger)
+    }
+
+    /// Damages the key of an early batch on a machine, which may be down. Returns its offset.
+    fn damage_index(&mut self, ledger: &Ledger, at: usize) -> i64 {
+        let offset = self.rng.random_range(1..30);
+        let replica = self.machines.iter().find_map(|machine| machine.replica(ledger.id));
+        let class = replica.expect("it has a leader").log().class();
+        let store = &self.machines[at].store;
+        let newest = store.partitions().expect("it is online").into_iter().map(|stored| stored.id).max();
+        store.corrupt_key(newest.expect("it has the log"), class, offset);
+        offset
     }
 
     /// Variant 0 has one replica, whose leader epochs repeat exactly. Variant 2 recovers the quorum
@@ -254,6 +293,11 @@ fn a_node_that_was_replaced_during_a_pause_saves_the_records_that_only_it_has() 
 #[test]
 fn a_damaged_last_copy_serves_its_intact_records() {
     assert_seeds_cover(seeds(1, 20), damaged_last_copy, &["reported_records"]);
+}
+
+#[test]
+fn a_reassignment_does_not_delete_the_last_intact_copy() {
+    assert_seeds_cover(seeds(2, 20), removed_intact_copy, &["reported_records", "readable_records"]);
 }
 
 #[test]

@@ -136,9 +136,13 @@ impl Ledger {
         let partition = TopicPartition { topic: TOPIC.into(), partition: 0 };
         let partitions = vec![PartitionReassignment { partition, replicas: Some(replicas.clone()) }];
         let request = AlterPartitionReassignmentsRequest { partitions, allow_replication_factor_change: true };
+        let has_started = |p: &&PartitionRegistration| {
+            replicas.iter().all(|node| p.replicas.contains(node))
+                && p.replicas.iter().all(|node| replicas.contains(node) || p.removing.contains(node))
+        };
         retry(world, "the reassignment", |world| {
             world.submit(ControllerRequest::AlterPartitionReassignments(request.clone()));
-            Ok(self.registration(world).filter(|p| replicas.iter().all(|node| p.replicas.contains(node))).map(drop))
+            Ok(self.registration(world).filter(has_started).map(drop))
         })
     }
 
