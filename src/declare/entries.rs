@@ -208,7 +208,33 @@ impl Record {
 mod tests {
     use super::*;
     use crate::Reader;
+    use rookery_client::configs::of_group;
+    use rookery_raft::delta::MetadataDelta;
+    use rookery_raft::ids::MetadataOffset;
+    use rookery_raft::record::MetadataRecord;
     use std::path::Path;
+
+    #[test]
+    fn a_password_keeps_its_stored_mark_until_it_changes() {
+        let stored = MetadataRecord::Config {
+            resource: of_group("__apply..start.0"),
+            name: "rookery.apply.passwords".into(),
+            value: Some("+QIjXFJbrsQ".into()),
+        };
+        let mut delta = MetadataDelta::new(MetadataImage::empty());
+        delta.replay(MetadataOffset(1), &stored).unwrap();
+        let record = Record(Ownership::in_image(&delta.apply(), RECORD, APPLY_PASSWORDS));
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let users = json!({ "users": [{ "name": "u", "password": { "file": file.path() } }] }).to_string();
+        let mut reader = Reader::default();
+        reader.input("f", Path::new(""), users.as_bytes());
+        let declared = reader.finish().unwrap();
+        for (password, missing) in [("only-for-tests", 0), ("edited", 1)] {
+            std::fs::write(file.path(), password).unwrap();
+            assert_eq!(record.missing(&passwords(&declared)).len(), missing, "{password}");
+        }
+    }
 
     #[test]
     fn an_entry_keeps_its_stored_mark_until_its_own_content_changes() {

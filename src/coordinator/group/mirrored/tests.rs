@@ -177,6 +177,12 @@ impl Mirrored {
 }
 
 #[test]
+fn origins_keep_their_stored_numbers() {
+    let origins = [Origin::Local, Origin::Copied, Origin::Adopted, Origin::Placeholder];
+    assert_eq!([-1, -2, -3, -4].map(Origin::decode), origins);
+}
+
+#[test]
 fn a_copied_offset_keeps_its_metadata_but_not_its_leader_epoch() {
     let copied_epoch = || {
         let mut mirrored = Mirrored::new();

@@ -2,7 +2,9 @@
 //! release must open. A run is one start of the node, with what is written until it stops.
 
 use super::contents::{self, BATCHES_PER_RUN, CONFIGS, LOG_START, RUNS, SETTINGS, TOPIC};
-use super::{access, deleted_topics, exactly_once, extents, move_log_start, queues, retained_offsets, security};
+use super::{
+    access, deleted_topics, exactly_once, extents, level_9, move_log_start, queues, retained_offsets, security,
+};
 use crate::harness::{Cluster, Role, call_on, free_ports, run};
 use crate::released::{command, metadata_version, path_from};
 use rookery_protocol::ErrorCode;
@@ -127,6 +129,9 @@ fn write_run(cluster: &Cluster, run: i64) {
         cluster,
         &format!("group reset group-{run} {TOPIC} --to {} --yes --bootstrap", contents::group_offset(run)),
     );
+    if metadata_version(cluster, 0) >= level_9::METADATA_VERSION && level_9::WRITING_RUNS.contains(&run) {
+        level_9::write(cluster, run);
+    }
     if metadata_version(cluster, 0) >= exactly_once::METADATA_VERSION {
         exactly_once::write(cluster, run);
         if run == RUNS - 1 {

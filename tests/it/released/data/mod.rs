@@ -13,6 +13,7 @@ mod exactly_once;
 mod extents;
 mod generator;
 mod holds;
+mod level_9;
 mod memberships;
 mod mirror_pair;
 mod mirrors;
