@@ -35,7 +35,11 @@ pub(super) enum Protocol {
 #[derive(Debug)]
 enum InFlight {
     /// `is_full`: the heartbeat has all fields. `reports`: it lists the owned partitions.
-    Consumer { reply: oneshot::Receiver<Result<HeartbeatResult, CoordinatorError>>, is_full: bool, reports: bool },
+    Consumer {
+        reply: oneshot::Receiver<Result<HeartbeatResult, CoordinatorError>>,
+        is_full: bool,
+        reports: bool,
+    },
     Classic(RequestId),
 }
 
