@@ -87,7 +87,7 @@ pub fn other_owners(
 
 impl Planner<'_> {
     /// Finds the other owners of every resource that this owner holds.
-    pub async fn find_sharers(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
+    pub async fn find_other_owners(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let is_created = |mark: &Mark| [Kind::Topic, Kind::Queue, Kind::Subject].iter().any(|kind| mark.is(*kind));
         let adopted = self.ownership.marks().filter(is_created).map(Mark::adopted);
         let held = self.ownership.marks().chain(adopted).collect();

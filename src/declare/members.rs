@@ -38,7 +38,7 @@ pub async fn alter(admin: &mut impl Admin, user: &str, change: Value) -> Result<
 impl Planner<'_> {
     /// Plans the memberships. Each is a resource of its own, so one that an operator has added
     /// stays.
-    pub async fn members(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
+    pub async fn memberships(&mut self, admin: &mut impl Admin) -> Result<(), Error> {
         let declared = &self.declared.members;
         if declared.is_empty() && !self.reads_held(&[Kind::Member]) {
             return Ok(());

@@ -1,8 +1,8 @@
 //! Compares declarations with a cluster to make a plan. This file plans users, ACLs and quotas.
 //!
-//! An *owner* is the name under which a set of files is applied. The cluster records the resources
-//! that it *holds* as *marks*, which are hashes. To *prune* is to delete those that its files no
-//! longer declare.
+//! An *owner* is the name under which a set of files is applied, and *holds* the resources that it
+//! manages. The cluster records each one as a hash, its *mark*. To *prune* is to delete those that
+//! the files no longer declare. A *paused* user, from a paused Strimzi resource, is left as it is.
 //!
 //! A kind of resource is read only if the files declare it or the owner holds it, so the caller
 //! needs no permission for the others.
@@ -34,7 +34,8 @@ pub enum Undeclared {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     pub undeclared: Undeclared,
-    /// Sets the passwords that the cluster does not compare, and refuses one that cannot be read.
+    /// Overwrites the passwords that the cluster cannot check against the declared ones. A declared
+    /// password that cannot be read is then an error.
     pub update_passwords: bool,
 }
 
@@ -54,7 +55,7 @@ pub struct Plan {
     pub changes: Vec<Change>,
     /// The resources and configs that only a prune removes.
     pub drift: Vec<String>,
-    /// The number of passwords that may differ.
+    /// The number of passwords that the cluster could not check against the declared ones.
     pub uncompared: usize,
     pub warnings: Vec<String>,
     pub(crate) refusals: Vec<Refusal>,
@@ -127,16 +128,17 @@ pub(crate) async fn compare(
     };
     let metadata = state::metadata(admin).await?;
     if purpose == Purpose::Additions {
+        // Keeps the marks of the resources that the owner declares, but has not created.
         planner.keep_all(&[Kind::Adopted]);
     }
-    planner.find_sharers(admin).await?;
+    planner.find_other_owners(admin).await?;
     planner.cluster(admin).await?;
     planner.topics(admin, &metadata).await?;
     planner.groups(admin, &metadata).await?;
-    planner.spare_queue_topics(admin, &metadata).await?;
+    planner.guard_queue_topics(admin, &metadata).await?;
     let obstacles = losses::preview(admin, &metadata, &mut planner.changes, purpose == Purpose::Command).await?;
     planner.refusals.extend(obstacles);
-    planner.members(admin).await?;
+    planner.memberships(admin).await?;
     planner.users(admin).await?;
     planner.acls(admin).await?;
     planner.quotas(admin).await?;
@@ -200,9 +202,10 @@ impl Planner<'_> {
         let live = state::users(admin).await?;
         for (name, credentials) in &live {
             let mark = Mark::named(Kind::User, name);
-            // An entry that has only groups says nothing about the user's password.
+            // An entry that only lists a user's memberships does not declare its credentials.
             let is_declared = declared.get(name).is_some_and(|it| it.value.is_some() || !members.contains_key(name));
-            let desired = Desired::new(is_declared, declared.contains_key(name) || paused_users.contains(name));
+            let is_left_alone = declared.contains_key(name) || paused_users.contains(name);
+            let desired = Desired::new(is_declared, is_left_alone);
             if self.prunes(mark, desired, || format!("user {name}")) {
                 let step = Step::Credentials(users::delete(name, credentials));
                 self.changes.push(Change::new(Action::Delete, "user", name, step, None).marked(mark));

@@ -418,7 +418,7 @@ impl<'a> Planner<'a> {
 
     /// Refuses to delete a topic that a remaining queue needs, also one of another owner. It sees
     /// only the queues that the caller may describe.
-    pub async fn spare_queue_topics<A: Admin>(&mut self, admin: &mut A, metadata: &Metadata) -> Result<(), Error> {
+    pub async fn guard_queue_topics<A: Admin>(&mut self, admin: &mut A, metadata: &Metadata) -> Result<(), Error> {
         let deleted = |kind: &str| -> BTreeSet<String> {
             let deletions = self.changes.iter().filter(|change| change.action == Action::Delete && change.kind == kind);
             deletions.map(|change| change.name.clone()).collect()

@@ -38,7 +38,7 @@ fn a_returning_coordinator_refuses_a_commit_on_an_abandoned_connection() {
         ..Default::default()
     };
     let producer = cluster.until("the producer has an id", || Some(call(port, 4, &init)).filter(|r| r.error_code == 0));
-    // The delayed commit will arrive on this connection, which its client has given up.
+    // The delayed commit will arrive on this connection, which its client has abandoned.
     let mut abandoned = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let software = ApiVersionsRequest {
         client_software_name: "test".into(),

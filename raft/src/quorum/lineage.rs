@@ -2,7 +2,8 @@
 //! logs that Raft cannot safely reconcile.
 //!
 //! A *decision* is an entry with the controller's records, as opposed to one of Raft's own. A
-//! [`Stamp`] identifies a decision by its term id and offset.
+//! [`Stamp`] identifies a decision by its term id and offset. From `metadata.version` 7, a leader's
+//! first decision records that id.
 //!
 //! Raft assumes that two logs with the same term at the same index are equal up to there. A voter
 //! with a rolled-back disk breaks that, because it can help elect a second leader for a used term.
@@ -35,7 +36,7 @@ pub(crate) struct TermSpan {
     pub(super) first: u64,
     /// The index of its last entry.
     pub(super) last: u64,
-    /// `None` if the log has no decision of this term at `metadata.version` 7.
+    /// `None` if no entry of the log records this term's id.
     pub(super) id: Option<TermId>,
 }
 
@@ -88,10 +89,10 @@ impl LogTerms {
     /// The spans. `applied` supplies the id of the first one, whose record may be purged.
     pub(super) fn spans(&self, applied: &History) -> Vec<TermSpan> {
         let mut spans: Vec<TermSpan> = self.spans.iter().map(|(span, _)| *span).collect();
-        // While a snapshot is being installed, the history is not yet that of this log.
-        let is_of_log = applied.stamp().map(|stamp| stamp.offset) <= spans.last().map(|span| offset_of(span.last));
-        if is_of_log && let [oldest @ TermSpan { id: None, .. }, later @ ..] = &mut spans[..] {
-            // If the oldest term has no decision left, the history names a later term.
+        // While a snapshot is being installed, the history can be ahead of the log.
+        let is_within_log = applied.stamp().map(|stamp| stamp.offset) <= spans.last().map(|span| offset_of(span.last));
+        if is_within_log && let [oldest @ TermSpan { id: None, .. }, later @ ..] = &mut spans[..] {
+            // If the oldest term has no decision left, this lookup can return a later term's id.
             let id = applied.term_id_at(offset_of(oldest.first));
             oldest.id = id.filter(|_| later.iter().all(|span| span.id != id));
         }
@@ -106,8 +107,8 @@ pub(crate) struct Lineage {
     pub(super) spans: Vec<TermSpan>,
     /// The last index of the log that is known to be committed.
     pub(super) committed: Option<u64>,
-    /// The history of the published image, which a standby may have taken beyond the end of the
-    /// log. `None` in an excerpt.
+    /// The history of the published image, which extends past the log on a node that has fetched
+    /// metadata as an observer. `None` in the [excerpt](Self::excerpt) that a heartbeat carries.
     pub(super) history: Option<History>,
 }
 
@@ -129,7 +130,7 @@ impl Lineage {
         self.history.as_ref()?.stamp()
     }
 
-    /// The end of the last term with an id, for messages.
+    /// The end of the last term with an id, which the report of a fork shows.
     pub(super) fn position(&self) -> Option<Stamp> {
         let end = |span: &TermSpan| Some(Stamp { term_id: span.id?, offset: offset_of(span.last) });
         self.spans.iter().rev().find_map(end).or(self.stamp())
@@ -196,7 +197,7 @@ impl Lineage {
             && difference.is_none_or(|difference| index < Some(difference))
     }
 
-    /// Whether this log or its history has the decision, or a recovery has superseded it.
+    /// Whether this log or its history has the decision, or a later recovery accepted its loss.
     fn has_stamp(&self, stamp: Option<Stamp>) -> bool {
         stamp.is_none_or(|stamp| {
             self.spans_include(stamp) || self.history.as_ref().is_some_and(|history| continues(history, stamp))

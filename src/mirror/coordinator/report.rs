@@ -1,7 +1,8 @@
 //! What a mirror's coordinator knows beyond the metadata. The serde names are sent between nodes.
 //!
-//! A *finding* is an error or a notice in the mirror's status. A *return* produces the records that
-//! were written here back to the source.
+//! A *finding* is an error or a notice in the mirror's status. The *switch*, a promotion or a
+//! failover, makes mirrored topics writable here. A *return* copies the records that were then
+//! written here back to the source cluster.
 
 use crate::error::printable;
 use rookery_api::{MirrorFinding, MirrorGroupsStatus, MirrorLag};
@@ -26,7 +27,7 @@ pub struct CoordinatorReport {
     pub notes: BTreeMap<TopicId, TopicNote>,
     /// The selected source topics that could not be created, with the cause. Not in `findings`.
     pub uncreated: BTreeMap<String, String>,
-    /// By topic, the number of offsets that the source has gained. Each one also has a finding.
+    /// By topic, how far the source's log has grown since the switch. Each also has a finding.
     pub written_after_promotion: BTreeMap<String, i64>,
 }
 
@@ -45,12 +46,18 @@ pub enum Origin {
     Acls,
     Quotas,
     Users,
+    /// Checks for source users that this cluster lacks, if users are not copied.
     MissingUsers,
+    /// First copies that were slow enough to miss tombstones.
     CatchUp,
+    /// Lets clients write to the source again after a cancelled promotion.
     Fences,
     Promotions,
+    /// Why the mirror cannot close yet.
     Closing,
+    /// Records that the source has received since the switch.
     AfterSwitch,
+    /// Topics that the source has created since the mirror closed.
     AfterClose,
     Return,
 }
@@ -61,7 +68,7 @@ pub struct Observations {
     pub has_polled: bool,
     pub source_error: Option<String>,
     pub findings: BTreeMap<Origin, Vec<MirrorFinding>>,
-    /// Whether the last poll has shown that `_schemas` does not remain to be created.
+    /// Whether the last poll found that the registry's topic, `_schemas`, need not be created.
     pub are_schemas_settled: bool,
     pub acls_failing_since: Option<Instant>,
     /// Each with the *revision* (the version of the topic's state) that it applies to.

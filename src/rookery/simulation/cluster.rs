@@ -119,7 +119,7 @@ struct Producer {
 
 enum ProducerState {
     Idle { not_before: u64 },
-    Waiting { at: NodeId, incarnation: u64, epoch: LeaderEpoch, offset: i64, wait: DelayedProduce, until: u64 },
+    Waiting { broker: NodeId, incarnation: u64, epoch: LeaderEpoch, offset: i64, wait: DelayedProduce, until: u64 },
 }
 
 /// Counts the events of a run. A run without faults, or without progress during them, proves

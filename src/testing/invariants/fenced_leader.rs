@@ -24,7 +24,7 @@ impl FencedLeader {
     /// Checks a broker that has just accepted an acks=all produce request under broker epoch
     /// `epoch`. Its process has been running since `running`: a resumed process finds queued
     /// requests, which confirm it for one more lease.
-    pub fn took_a_record(
+    pub fn check_append(
         &self,
         id: NodeId,
         epoch: BrokerEpoch,

@@ -17,30 +17,30 @@ use rookery_testing::invariants::{Record, Violation};
 use std::time::Duration;
 
 impl World {
-    /// Advances the producer with index `at` by one millisecond.
-    pub(super) fn produce(&mut self, at: usize) -> Result<(), Violation> {
+    /// Advances one producer by one millisecond.
+    pub(super) fn produce(&mut self, index: usize) -> Result<(), Violation> {
         let Some(topic_id) = self.topic else { return Ok(()) };
-        let producer = &mut self.producers[at];
+        let producer = &mut self.producers[index];
         let id = TopicIdPartition { topic_id, partition: producer.partition };
         match &mut producer.state {
             ProducerState::Idle { not_before } if *not_before > self.now => Ok(()),
-            ProducerState::Idle { .. } => self.send(at, id),
-            ProducerState::Waiting { at: node, incarnation, epoch, offset, wait, until } => {
-                let (node, incarnation, epoch, offset, until) = (*node, *incarnation, *epoch, *offset, *until);
+            ProducerState::Idle { .. } => self.send(index, id),
+            ProducerState::Waiting { broker, incarnation, epoch, offset, wait, until } => {
+                let (broker, incarnation, epoch, offset, until) = (*broker, *incarnation, *epoch, *offset, *until);
                 let is_same_process = self
                     .machines
                     .iter()
-                    .any(|m| m.id == node && m.process.as_ref().is_some_and(|p| incarnation_of(p) == incarnation));
+                    .any(|m| m.id == broker && m.process.as_ref().is_some_and(|p| incarnation_of(p) == incarnation));
                 let result = if is_same_process { wait.try_result() } else { None };
                 match result {
-                    Some(Ok(())) => self.acknowledged(at, id, epoch, offset),
+                    Some(Ok(())) => self.acknowledged(index, id, epoch, offset),
                     None if is_same_process && self.now < until => Ok(()),
                     // An error after the append, a broken connection or a timeout: the record may
                     // be in the log, or may still arrive there.
                     _ => {
                         self.seen.add("unknown");
                         let pause = self.rng.random_range(0..50);
-                        self.producers[at].state = ProducerState::Idle { not_before: self.now + pause };
+                        self.producers[index].state = ProducerState::Idle { not_before: self.now + pause };
                         Ok(())
                     }
                 }
@@ -49,12 +49,12 @@ impl World {
     }
 
     /// Sends the producer's batch to the leader in the newest metadata, or to a random broker.
-    fn send(&mut self, at: usize, id: TopicIdPartition) -> Result<(), Violation> {
+    fn send(&mut self, index: usize, id: TopicIdPartition) -> Result<(), Violation> {
         let leader = self.history.newest().and_then(|image| image.partition(id).map(|p| p.leader));
         let random_broker = NodeId(self.rng.random_range(1..=NODES));
         let to = if self.chance(60) { leader.unwrap_or(random_broker) } else { random_broker };
         let (pause, timeout_ms) = (self.rng.random_range(1..40), self.rng.random_range(300..3000));
-        let producer = &mut self.producers[at];
+        let producer = &mut self.producers[index];
         producer.state = ProducerState::Idle { not_before: self.now + pause };
         // There may be no leader.
         let Some(machine) = self.machines.iter_mut().find(|m| m.id == to) else { return Ok(()) };
@@ -81,7 +81,7 @@ impl World {
                 if matches!(refusal, ReplicaError::Append(AppendError::OutOfOrderSequence { .. }))
                     && self.partitions[&id].had_unclean_elections()
                 {
-                    self.restart_producer(at);
+                    self.restart_producer(index);
                     return Ok(());
                 }
                 return no_gap(producer.id, producer.sequence, &refusal);
@@ -90,7 +90,7 @@ impl World {
         let AckWait::Committed(wait) = outcome.wait else { unreachable!("acks=all waits for the high watermark") };
         let (incarnation, offset) = (incarnation_of(process), outcome.info.last_offset);
         producer.state = ProducerState::Waiting {
-            at: to,
+            broker: to,
             incarnation,
             epoch: leader_epoch,
             offset,
@@ -106,12 +106,12 @@ impl World {
         // election of the controller.
         let lease = SESSION + Duration::from_secs(1);
         let times = (Duration::from_millis(running_since), Duration::from_millis(self.now));
-        self.fenced.took_a_record(to, epoch, times, lease)
+        self.fenced.check_append(to, epoch, times, lease)
     }
 
     /// Restarts a producer with a new id. The outcome of its batch in flight stays unknown.
-    pub(super) fn restart_producer(&mut self, at: usize) {
-        let producer = &mut self.producers[at];
+    pub(super) fn restart_producer(&mut self, index: usize) {
+        let producer = &mut self.producers[index];
         if matches!(producer.state, ProducerState::Waiting { .. }) {
             producer.state = ProducerState::Idle { not_before: self.now };
         }
@@ -123,25 +123,26 @@ impl World {
     /// Reports the record to the invariants, with the number of disks that have or had it.
     fn acknowledged(
         &mut self,
-        at: usize,
+        index: usize,
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         offset: i64,
     ) -> Result<(), Violation> {
         self.seen.add("acks");
-        let value = self.producers[at].value;
+        let value = self.producers[index].value;
+        // A `Record` is an offset, a leader epoch and a value.
         let find = |records: &[Record]| records.iter().rev().find(|(o, _, v)| (*o, *v) == (offset, value)).copied();
         self.machines.iter_mut().for_each(|machine| machine.refresh_log_view(id));
         // A lost record may be an earlier attempt at the same offset in an earlier leader epoch.
         // That does not count as a copy of this record.
-        let present = self.machines.iter().filter_map(|m| m.on_disk(id, find)).max();
+        let newest = self.machines.iter().filter_map(|m| m.on_disk(id, find)).max();
         let had_on_lost_disk =
-            |m: &Machine| m.gone.get(&id).and_then(|gone| find(gone)).is_some_and(|gone| Some(gone) >= present);
+            |m: &Machine| m.gone.get(&id).and_then(|gone| find(gone)).is_some_and(|gone| Some(gone) >= newest);
         let held = |m: &Machine| m.on_disk(id, find).is_some() || had_on_lost_disk(m);
         let copies = self.machines.iter().filter(|m| held(m)).count();
         self.network.trace.note(|| format!("{} ack {value} at {offset} of {}", self.now, id.partition));
         let pause = self.rng.random_range(0..60);
-        let producer = &mut self.producers[at];
+        let producer = &mut self.producers[index];
         producer.state = ProducerState::Idle { not_before: self.now + pause };
         producer.sequence += 1;
         producer.acks += 1;
