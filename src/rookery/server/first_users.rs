@@ -40,11 +40,6 @@ pub async fn create(node: &NodeContext, me: QuorumNodeId) -> Result<(), StartErr
             )) => {
                 return Err(refused(&why));
             }
-            // A node of an older release has formed the cluster, and is upgraded only later.
-            Err(ChannelError::Refused(ControllerError::UnsupportedVersion(why))) => {
-                tracing::warn!(%why, "cannot create the first SCRAM users: create them with `rookery user`");
-                return Ok(());
-            }
             Err(error) => stall.failed(error),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
