@@ -71,7 +71,7 @@ pub trait QueueAdmin {
     async fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> Result<(), Self::Error>;
     /// Returns the id from the response that confirms the creation, or `None` if the topic existed.
     async fn create_topic(&mut self, topic: CreatableTopic) -> Result<Option<TopicId>, Self::Error>;
-    /// The most replicas that a partition has; 0 if the topic is not visible yet.
+    /// The topic's replication factor; 0 if it is not visible yet.
     async fn replication_factor(&mut self, topic: &str) -> Result<usize, Self::Error>;
     /// The offset of each partition at a ListOffsets timestamp.
     async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>, Self::Error>;

@@ -11,7 +11,6 @@ use rookery_client::unmatchable;
 use rookery_protocol::topics::{is_legal_topic_name, is_reserved};
 use rookery_raft::controller::security_control::NAME_BYTES_MAX;
 use rookery_raft::image::config_def::{self, ConfigDef, ConfigType, units};
-use rookery_raft::image::queue_topics::{CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS};
 use rookery_raft::record::{ConfigResource, ConfigResourceType, UserGroups};
 use rookery_raft::schemas::SCHEMAS_TOPIC;
 use rookery_security::acl::parse_host;
@@ -128,9 +127,7 @@ pub fn definitions(kind: ConfigResourceType) -> Vec<&'static ConfigDef> {
 }
 
 fn is_declarable(def: &ConfigDef) -> bool {
-    def.is_dynamic
-        && def.kind != ConfigType::Password
-        && ![config_def::APPLY_CREATED, CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS].contains(&def.name)
+    def.is_dynamic && def.kind != ConfigType::Password && !config_def::INTERNAL_GROUP_CONFIGS.contains(&def.name)
 }
 
 /// Adds a declaration, unless there is one with this key.

@@ -154,7 +154,8 @@ impl QueueAdmin for KafkaClient {
     async fn replication_factor(&mut self, topic: &str) -> Result<usize> {
         let metadata = self.patiently(async |client| Ok(client.metadata(Some(&[topic])).await?)).await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        Ok(partitions.map(|partition| partition.replica_nodes.len()).max().unwrap_or(0))
+        // The fewest, because a partition that is being reassigned lists its old and new replicas.
+        Ok(partitions.map(|partition| partition.replica_nodes.len()).min().unwrap_or(0))
     }
 
     async fn offsets(&mut self, topic: &str, timestamp: i64) -> Result<Vec<(i32, i64)>> {

@@ -17,7 +17,8 @@ pub const APPLY_PASSWORDS: &str = "rookery.apply.passwords";
 /// Starts the id of each group that has [`APPLY_CREATED`]. These groups have no members or offsets.
 pub const APPLY_GROUP_PREFIX: &str = "__apply.";
 /// The group configs in which Rookery keeps its own records. Users do not set them.
-pub const INTERNAL_GROUP_CONFIGS: [&str; 4] = [APPLY_CREATED, APPLY_PASSWORDS, CREATED_TOPIC_IDS, MIRRORED_TOPICS];
+pub const INTERNAL_GROUP_CONFIGS: [&str; 5] =
+    [APPLY_CREATED, APPLY_PASSWORDS, CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS];
 
 /// A config that is accepted but has no effect.
 const fn def(name: &'static str, kind: ConfigType, default: &'static str, why_not: &'static str) -> ConfigDef {
