@@ -2172,7 +2172,9 @@ interface Schemas {
     config_type?: string | null;
     documentation?: string | null;
     group_id?: string | null;
+    group_types?: Array<Schemas["GroupProtocol"]> | null;
     is_default: boolean;
+    is_internal?: boolean | null;
     is_read_only: boolean;
     is_sensitive: boolean;
     kind: string;
@@ -2548,7 +2550,9 @@ interface Schemas {
       config_type?: string | null;
       documentation?: string | null;
       group_id?: string | null;
+      group_types?: Array<Schemas["GroupProtocol"]> | null;
       is_default: boolean;
+      is_internal?: boolean | null;
       is_read_only: boolean;
       is_sensitive: boolean;
       kind: string;
@@ -3215,7 +3219,11 @@ interface Schemas {
     limits: Record<string, number | string | null>;
     validate_only?: boolean | null;
   };
-  QuotaPage: { next?: string | null; quotas: Array<Schemas["EntityQuotas"]> };
+  QuotaPage: {
+    applicable: Record<string, Array<string>>;
+    next?: string | null;
+    quotas: Array<Schemas["EntityQuotas"]>;
+  };
   Rate: { bytes_per_second: Int64 };
   Rates: { bytes_in: number; bytes_out: number; records_in: number; records_out: number };
   Reason: { event?: Int64 | null; text: string; time?: string | null };
