@@ -24,8 +24,9 @@ fn generate() {
     if has_security {
         security::write_admin_password(&cluster);
         restart_and_add_user(&mut cluster, security::USERS[0]);
-        // The changes that force the snapshot would fill the audit log.
-        restart(&mut cluster, &access::ARGUMENTS.map(str::to_owned));
+        // The changes that force the snapshot would fill the audit log, signed by another secret.
+        let unaudited = access::ARGUMENTS.into_iter().chain(["--set=audit.log.enable=false"]);
+        restart(&mut cluster, &Vec::from_iter(unaudited.map(str::to_owned)));
     }
     command(&cluster, &format!("topic create {TOPIC} --partitions 1 --config retention.ms=-1 --bootstrap"));
     write_run(&cluster, 0);
