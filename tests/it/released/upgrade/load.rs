@@ -61,6 +61,9 @@ impl Committer {
     fn start(cluster: &Cluster, prefix: String) -> Self {
         let binary = cluster.binary.clone();
         let bootstrap = cluster.bootstrap();
+        // Release 0.1.0 asks for no confirmation, and refuses the flag.
+        let help = run(&binary, &["group", "reset", "-h"], "").stdout;
+        let yes = String::from_utf8_lossy(&help).contains("--yes").then_some("--yes");
         let (running, stopped) = mpsc::channel();
         let (sender, receiver) = mpsc::channel();
         let thread = thread::spawn(move || {
@@ -68,8 +71,9 @@ impl Committer {
             for number in (0..).take_while(|_| is_running()) {
                 let group = format!("{prefix}-{number}");
                 let offset = number % COMMITTABLE as i64;
-                let args =
-                    ["group", "reset", &group, READ, "--to", &offset.to_string(), "--yes", "--bootstrap", &bootstrap];
+                let to = offset.to_string();
+                let mut args = vec!["group", "reset", &group, READ, "--to", &to, "--bootstrap", &bootstrap];
+                args.extend(yes);
                 if run(&binary, &args, "").status.success() {
                     sender.send((group, offset)).unwrap();
                 }
