@@ -104,7 +104,7 @@ impl World {
         ledger.write(self, 50..70)?;
         self.crash(dead, UNTIL_HEALED);
         ledger.until(self, "one replica in sync", |p| p.isr.len() == 1)?;
-        ledger.damaged = Some(self.damage_index(&ledger, survivor));
+        ledger.damaged = Some(self.damage_index(&ledger, &[survivor]));
         ledger.reassign(self, &[survivor, dead, third])?;
         self.pass(3_000)?;
         ledger.check(self)?;
@@ -113,21 +113,23 @@ impl World {
         self.end_with_ledger(ledger)
     }
 
-    /// Lowers the replication factor, or `moves_back` to a broker that has kept its log.
+    /// Lowers the replication factor, or `moves_back` to a broker that has kept a damaged log.
     fn run_removed_intact_copy(&mut self, moves_back: bool) -> Result<Seen, Violation> {
-        let [intact, damaged, _] = self.draw_machines();
-        let mut ledger = Ledger::create(self, &[intact, damaged], &[])?;
+        let [intact, damaged, returning] = self.draw_machines();
+        // Only a move whose leader stays can skip that leader's read.
+        let replicas = if moves_back { vec![damaged, intact, returning] } else { vec![intact, damaged] };
+        let mut ledger = Ledger::create(self, &replicas, &[])?;
         ledger.write(self, 50..70)?;
         if moves_back {
-            // Without a checkpoint, the start would replay the log and find the damage.
-            self.pass(6_000)?;
-            self.crash(damaged, UNTIL_HEALED);
-            ledger.until(self, "one replica in sync", |p| p.isr.len() == 1)?;
-            ledger.reassign(self, &[intact])?;
-            ledger.until(self, "one replica", |p| p.replicas.len() == 1)?;
+            // Not a crash, because the next start would replay the log and find the damage.
+            self.pause(returning, u64::MAX);
+            ledger.until(self, "two replicas in sync", |p| p.isr.len() == 2)?;
+            ledger.reassign(self, &[damaged, intact])?;
+            ledger.until(self, "two replicas", |p| p.replicas.len() == 2)?;
         }
-        ledger.damaged = Some(self.damage_index(&ledger, damaged));
-        ledger.reassign(self, &[damaged])?;
+        let remaining = if moves_back { vec![damaged, returning] } else { vec![damaged] };
+        ledger.damaged = Some(self.damage_index(&ledger, &remaining));
+        ledger.reassign(self, &remaining)?;
         self.heal();
         let node = self.machines[intact].id;
         ledger.until(self, "the removal", |p| !p.replicas.contains(&node))?;
@@ -141,14 +143,15 @@ impl World {
         self.end_with_ledger(ledger)
     }
 
-    /// Damages the key of an early batch on a machine, which may be down. Returns its offset.
-    fn damage_index(&mut self, ledger: &Ledger, at: usize) -> i64 {
+    /// Damages the key of an early batch on these machines. Returns its offset.
+    fn damage_index(&mut self, ledger: &Ledger, machines: &[usize]) -> i64 {
         let offset = self.rng.random_range(1..30);
         let replica = self.machines.iter().find_map(|machine| machine.replica(ledger.id));
         let class = replica.expect("it has a leader").log().class();
-        let store = &self.machines[at].store;
-        let newest = store.partitions().expect("it is online").into_iter().map(|stored| stored.id).max();
-        store.corrupt_key(newest.expect("it has the log"), class, offset);
+        for store in machines.iter().map(|at| &self.machines[*at].store) {
+            let newest = store.partitions().expect("it is online").into_iter().map(|stored| stored.id).max();
+            store.corrupt_key(newest.expect("it has the log"), class, offset);
+        }
         offset
     }
 
