@@ -1,7 +1,7 @@
 //! Decides which settings and configs may leave the cluster in a support bundle.
 //!
 //! This is an allow-list, so a new setting of free text is withheld until it is listed here. A
-//! value is shown only if it is a valid number, switch or choice, or is one of [`SHAREABLE_TEXTS`].
+//! value is shown only if it is a valid number, switch or choice, or is one of `SHAREABLE_TEXTS`.
 //! No URL is listed: its user, path and query can each hold a token. A value from a config provider
 //! (`${provider:key}`) is never shown, because providers exist to keep secrets out of files.
 

@@ -4,7 +4,7 @@
 //! # Invariants
 //!
 //! 1. The history is only in memory, and no decision of the coordinator depends on it.
-//! 2. A shard keeps [`SHARD_EVENTS_MAX`] events of a bounded size. Beyond that, it forgets the
+//! 2. A shard keeps `SHARD_EVENTS_MAX` events of a bounded size. Beyond that, it forgets the
 //!    group that has been quiet for longest.
 //! 3. A group's count includes every rebalance after its `since_ms`. So that time is no earlier
 //!    than the shard's load, or than the last event of a forgotten history of this group.

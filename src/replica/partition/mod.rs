@@ -38,7 +38,7 @@
 //! | any | `Offline` | a mirror's truncation is pending; the role follows when it is done |
 //! | any | `Offline` | it is elected, but lacks records of the bucket; it leads once it has rebuilt its log |
 //!
-//! Only [`Partition::apply`], [`Partition::store_failed`], [`Partition::store_reopened`] and
+//! Only `Partition::apply`, [`Partition::store_failed`], [`Partition::store_reopened`] and
 //! [`Partition::mark_failed`] change the role. An online replica applies a partition's metadata
 //! only if its (leader epoch, partition epoch) is newer.
 //!
@@ -145,7 +145,7 @@ pub struct FollowerState {
     pub leader: NodeId,
 }
 
-/// The result of [`Partition::apply`].
+/// The result of `Partition::apply`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applied {
     /// The metadata is stale, or requires no action.
