@@ -187,9 +187,16 @@ struct World {
     checked: (i64, usize),
 }
 
-/// One run with random faults.
+/// One run with random faults. Those rarely force an unclean election, so half of the runs that
+/// allow one begin with it.
 pub(super) fn run(seed: u64) -> Result<Seen, Violation> {
-    run_world(seed, false, World::run).0
+    let schedule = |world: &mut World| {
+        if world.fault_kinds.contains(&Fault::Unclean) && seed.is_multiple_of(2) {
+            world.elect_lagging_replica()?;
+        }
+        world.run()
+    };
+    run_world(seed, false, schedule).0
 }
 
 /// Runs a schedule. With `trace`, also returns a line for each message and event.

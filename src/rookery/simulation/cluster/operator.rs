@@ -145,13 +145,18 @@ impl World {
         self.seen.add("unclean_asked");
         self.desired_state.unclean_was_allowed = true;
         match self.chance(50) {
-            true => self.desired_state.unclean_until = until,
+            true => self.enable_unclean_elections(until),
             false => self.desired_state.election = true,
         }
         // With `min.insync.replicas=1`, the other replicas soon lack committed records.
         if self.chance(50) && !self.machines.iter().any(|machine| machine.lost) {
             self.let_one_replica_do();
         }
+    }
+
+    /// Sets `unclean.leader.election.enable` until the given time.
+    pub(super) fn enable_unclean_elections(&mut self, until: u64) {
+        (self.desired_state.unclean_was_allowed, self.desired_state.unclean_until) = (true, until);
     }
 
     /// Requests `min.insync.replicas=1`.

@@ -132,6 +132,29 @@ impl World {
         self.heal_and_check()
     }
 
+    /// Forces an unclean election: the only in-sync replica stops just as the other one resumes.
+    /// Then the partition gets all its replicas back.
+    pub(super) fn elect_lagging_replica(&mut self) -> Result<(), Violation> {
+        self.until_healthy()?;
+        let [complete, lagging, third] = self.draw_machines();
+        self.let_one_replica_do();
+        self.enable_unclean_elections(u64::MAX);
+        self.reassign(0, &[complete, lagging]);
+        self.until(5_000, "two replicas", |world| !world.all_partitions(|p| p.replicas.len() == 3))?;
+        self.pause(lagging, u64::MAX);
+        let lagging_id = self.machines[lagging].id;
+        self.until(5_000, "a smaller ISR", |world| world.all_partitions(|p| !p.isr.contains(&lagging_id)))?;
+        self.pass(300)?;
+        self.pause(complete, u64::MAX);
+        self.machines[lagging].resumes = Some(self.now);
+        self.until(10_000, "an unclean election", |world| !world.unclean_epochs.is_empty())?;
+        self.enable_unclean_elections(self.now);
+        self.machines[complete].resumes = Some(self.now);
+        self.until(10_000, "two in-sync replicas", |world| world.all_partitions(|p| p.isr.len() > 1))?;
+        self.reassign(0, &[complete, lagging, third]);
+        Ok(())
+    }
+
     /// Ends all faults, waits for the recovery, and checks the final logs.
     pub(super) fn heal_and_check(&mut self) -> Result<Seen, Violation> {
         self.heal();
