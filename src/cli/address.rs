@@ -82,13 +82,6 @@ impl ClusterAddress {
         Self { bootstrap: from_file.unwrap_or(flags.bootstrap), properties }
     }
 
-    /// Drops a `client.id` of the properties file. By the command's own id, a broker knows that a
-    /// deleted credential means a deleted user, which then leaves its groups.
-    pub fn with_own_client_id(mut self) -> Self {
-        Arc::make_mut(&mut self.properties).client_id = None;
-        self
-    }
-
     /// A client that connects on its first request.
     pub fn client(self) -> KafkaClient {
         KafkaClient::new(self.bootstrap, &self.properties)

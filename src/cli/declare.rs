@@ -90,7 +90,7 @@ pub async fn apply(arguments: ApplyArguments) -> Result<()> {
         () if disown => Undeclared::Disown,
         () => Undeclared::Keep,
     };
-    let mut session = Session::connect(address, prune).await?;
+    let mut session = Session::connect(address).await?;
     let planned = rookery_declare::plan(&mut session, &declared, Options { undeclared, update_passwords }).await;
     session.bar.finish_and_clear();
     let mut plan = planned.map_err(explain)?;
@@ -156,8 +156,7 @@ fn read(arguments: &ApplyArguments) -> Result<Declarations> {
 }
 
 pub async fn export(ExportArguments { only, output, address }: ExportArguments) -> Result<()> {
-    let deletes_users = false;
-    let mut session = Session::connect(address, deletes_users).await?;
+    let mut session = Session::connect(address).await?;
     // An export works without the HTTP API, so it does not wait for one.
     session.alternatives.clear();
     let is_selected = |section: &str| only.is_empty() || only.iter().any(|selected| selected == section);
@@ -188,11 +187,11 @@ struct Session {
 }
 
 impl Session {
-    async fn connect(address: DualAddress, deletes_users: bool) -> Result<Self> {
+    async fn connect(address: DualAddress) -> Result<Self> {
         let http = address.http.clone();
         let cluster = address.kafka()?;
         let alternatives = vec![HttpAddress::through(cluster.clone()), http.clone()];
-        let mut kafka = if deletes_users { cluster.with_own_client_id() } else { cluster }.client();
+        let mut kafka = cluster.client();
         kafka.patiently(async |client| Ok(client.metadata(Some(&[])).await?)).await?;
         Ok(Self { kafka, http, alternatives, bar: output::progress(0, String::new()) })
     }

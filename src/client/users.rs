@@ -98,7 +98,7 @@ pub fn set_password(
         salted_password: salted_password(mechanism, password, &salt, iterations.unsigned_abs()).to_vec().into(),
         salt: salt.clone().into(),
     });
-    Ok(AlterUserScramCredentialsRequest { upsertions: upsertions.into(), ..Default::default() })
+    Ok(AlterUserScramCredentialsRequest { upsertions: upsertions.into(), ..request() })
 }
 
 /// Whether a [`set_password`] with the tagged field `only_new` has found the user. Its error code
@@ -116,14 +116,20 @@ pub fn refuses_pair(error: &ClientError) -> bool {
 /// One request for each mechanism of a [`set_password`].
 pub fn one_by_one(request: &AlterUserScramCredentialsRequest) -> Vec<AlterUserScramCredentialsRequest> {
     let upsertions = request.upsertions.iter().map(|upsertion| vec![upsertion.clone()]);
-    upsertions.map(|upsertions| AlterUserScramCredentialsRequest { upsertions, ..Default::default() }).collect()
+    upsertions.map(|upsertions| AlterUserScramCredentialsRequest { upsertions, ..self::request() }).collect()
 }
 
 pub fn delete(user: &str, credentials: &Credentials) -> Vec<AlterUserScramCredentialsRequest> {
     let existing = MECHANISMS.into_iter().rev().filter(|(_, name)| credentials.contains_key(*name));
     let deletions =
         existing.map(|(mechanism, _)| vec![ScramCredentialDeletion { name: user.into(), mechanism: mechanism as i8 }]);
-    deletions.map(|deletions| AlterUserScramCredentialsRequest { deletions, ..Default::default() }).collect()
+    deletions.map(|deletions| AlterUserScramCredentialsRequest { deletions, ..request() }).collect()
+}
+
+/// A request without changes. Its tagged field says that a deleted credential means a deleted user,
+/// and that a new password must end the old one.
+pub fn request() -> AlterUserScramCredentialsRequest {
+    AlterUserScramCredentialsRequest { whole_users: true, ..Default::default() }
 }
 
 pub fn altered(response: &AlterUserScramCredentialsResponse) -> Result<(), ClientError> {

@@ -371,7 +371,7 @@ async fn credentials(admin: &mut impl Admin, changes: &[&Change]) -> Result<Vec<
         let request = AlterUserScramCredentialsRequest {
             deletions: parts.values().flat_map(|part| part.deletions.clone()).collect(),
             upsertions: parts.values().flat_map(|part| part.upsertions.clone()).collect(),
-            only_new: false,
+            ..users::request()
         };
         for result in admin.send(None, &request).await?.results {
             let Some((user, part)) = parts.get_key_value(result.user.as_str()) else { continue };

@@ -91,7 +91,7 @@ pub fn upsertion(user: &str) -> ScramCredentialUpsertion {
 /// names.
 pub fn alter(port: u16, upsertions: Vec<ScramCredentialUpsertion>, deleted: &[&str]) -> Vec<i16> {
     let deletions = deleted.iter().map(|user| ScramCredentialDeletion { name: (*user).into(), mechanism: 1 }).collect();
-    let request = AlterUserScramCredentialsRequest { upsertions, deletions, only_new: false };
+    let request = AlterUserScramCredentialsRequest { upsertions, deletions, ..Default::default() };
     let mut results = call_on(&mut plain(port, "admin"), 0, &request).results;
     results.sort_by_key(|result| result.user.clone());
     results.iter().map(|result| result.error_code).collect()

@@ -13,8 +13,8 @@
 //! - [`RequestKind`] and [`ResponseKind`] hold a message of any API, so that a connection can
 //!   decode without knowing the individual APIs.
 //!
-//! Tag 10000 is Rookery's own, for what its tools must add to a request. Kafka and release 0.4.0
-//! skip it.
+//! Tags from 10000 on are Rookery's own, for what its tools must add to a request. Kafka and
+//! release 0.4.0 skip them.
 //!
 //! Defaults come from the schemas. As in Kafka, a nullable string defaults to `Some("")` unless the
 //! schema's default is null.

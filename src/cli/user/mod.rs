@@ -116,7 +116,6 @@ impl NewPassword {
 
 pub async fn run(UserArguments { command, output, cluster }: UserArguments) -> Result<()> {
     let only_new = matches!(command, UserCommand::Create(_));
-    let cluster = if matches!(command, UserCommand::Delete { .. }) { cluster.with_own_client_id() } else { cluster };
     let mut client = cluster.clone().client();
     let new = match command {
         UserCommand::Recover(arguments) => return recovery::run(arguments, output).await,

@@ -1,7 +1,10 @@
 //! AlterUserScramCredentials (key 51): sets and deletes SCRAM credentials (KIP-554).
 //!
 //! A salted password is enough to log in, so only the keys derived from it leave this broker.
-//! With Rookery's tagged field `only_new`, the controller refuses a user that exists.
+//!
+//! Rookery's tools add two tagged fields. With `only_new`, the controller refuses a user that
+//! exists. With `whole_users`, a deletion removes the user from its groups, and a change is refused
+//! if a fixed password would outlive it. Other tools also delete credentials to replace a password.
 
 use super::Handlers;
 use super::context::RequestContext;
@@ -22,9 +25,6 @@ use std::time::Duration;
 
 /// How long to wait for the controller. The request has no timeout of its own.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The client ids of the `rookery` CLI and of the HTTP API. They delete credentials only to delete
-/// a user, while other tools also do so to replace a password.
-const ROOKERY_CLIENT_IDS: [&str; 2] = ["rookery-cli", "rookery-http"];
 const FIXED_USER: &str = "the user also has a fixed PLAIN password, which would stay valid: first remove it from the \
                           JAAS config or KAFKA_CLIENT_USERS, and restart. To lock the user out at once, use \
                           `rookery acl deny`";
@@ -34,21 +34,22 @@ type Validated<T> = Result<T, (ErrorCode, &'static str)>;
 
 pub async fn handle(
     handlers: &Handlers,
-    context: &mut RequestContext,
+    _: &mut RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut results = Vec::new();
     let mut users = Vec::new();
     let mut changes = Vec::new();
-    let is_rookery_tool = context.client_id.as_deref().is_some_and(|id| ROOKERY_CLIENT_IDS.contains(&id));
     let change_count = request.deletions.len() + request.upsertions.len();
-    for (user, of_user) in by_user(&request, is_rookery_tool) {
+    for (user, of_user) in by_user(&request) {
         let is_fixed = || handlers.security.as_ref().is_some_and(|security| security.sasl.is_fixed_user(&user));
         match of_user {
             Ok(of_user) if request.only_new && (of_user.len() != 2 || change_count != 2) => {
                 results.push(result(user, ErrorCode::InvalidRequest.code(), Some(NOT_ONE_PASSWORD)));
             }
-            Ok(of_user) if is_rookery_tool && is_fixed() && ends_password(&handlers.broker.image(), &of_user[0]) => {
+            Ok(of_user)
+                if request.whole_users && is_fixed() && ends_password(&handlers.broker.image(), &of_user[0]) =>
+            {
                 results.push(result(user, ErrorCode::PolicyViolation.code(), Some(FIXED_USER)));
             }
             Ok(of_user) => {
@@ -101,11 +102,8 @@ fn result(user: SmolStr, error_code: i16, message: Option<&str>) -> AlterUserScr
 
 /// Groups the changes by user. As in Kafka, a request may change one credential of each user,
 /// unless it sets both credentials of one password.
-fn by_user(
-    request: &AlterUserScramCredentialsRequest,
-    deletes_users: bool,
-) -> BTreeMap<SmolStr, Validated<Vec<ScramChange>>> {
-    let deletions = request.deletions.iter().map(|item| (&item.name, deletion(item, deletes_users)));
+fn by_user(request: &AlterUserScramCredentialsRequest) -> BTreeMap<SmolStr, Validated<Vec<ScramChange>>> {
+    let deletions = request.deletions.iter().map(|item| (&item.name, deletion(item, request.whole_users)));
     let upsertions = request.upsertions.iter().map(|item| (&item.name, upsertion(item)));
     let mut changes: BTreeMap<SmolStr, Vec<_>> = BTreeMap::new();
     for (user, change) in deletions.chain(upsertions) {

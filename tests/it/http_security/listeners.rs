@@ -111,7 +111,8 @@ fn a_fixed_user_runs_admin_commands_and_uses_http_only_from_loopback() {
     assert_eq!(logins.map(|headers| status(&node.whoami(&headers))), [200, 401, 401]);
     node.run(PLAIN, "user create admin").unwrap();
     for command in ["user set-password admin", "user delete admin --yes"] {
-        assert!(node.run(PLAIN, command).unwrap_err().contains("fixed PLAIN password"), "{command}");
+        let refusal = node.run(&format!("{PLAIN}\nclient.id=mine"), command).unwrap_err();
+        assert!(refusal.contains("fixed PLAIN password"), "{command}");
     }
 }
 

@@ -11,6 +11,7 @@ api! {
         upsertions: Vec<ScramCredentialUpsertion>,
     } tagged {
         10000 => only_new: bool,
+        10001 => whole_users: bool,
     }
     struct ScramCredentialDeletion {
         name: SmolStr,
