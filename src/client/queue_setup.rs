@@ -12,6 +12,7 @@ use super::configs::Change;
 use super::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC};
 use super::{EARLIEST, LATEST, configs};
 use rookery_protocol::codec::SmolStr;
+use rookery_protocol::error::ErrorCode;
 use rookery_protocol::messages::IncrementalAlterConfigsRequest;
 use rookery_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use rookery_protocol::messages::describe_configs::DescribeConfigsResourceResult;
@@ -60,6 +61,8 @@ pub trait QueueAdmin {
     fn taken(queue: &str) -> Self::Error {
         Self::invalid(format!("queue `{queue}` already exists"))
     }
+    /// Whether the error carries this Kafka error.
+    fn is(error: &Self::Error, code: ErrorCode) -> bool;
     /// Fails if the group exists and is not a share group.
     async fn group(&mut self, id: &str) -> Result<Option<QueueGroup>, Self::Error>;
     /// The value on any one broker; empty if it has no such config.
@@ -232,8 +235,8 @@ fn new_topic(name: &str, partitions: Option<i32>, replication_factor: Option<i16
 }
 
 /// Creates a dead-letter topic with the longest retention that the cluster allows. It takes the
-/// highest durability, replication factor and record size among `sources`. Returns `None` if it
-/// existed.
+/// highest durability and record size among `sources`, and their highest replication factor if
+/// enough brokers take new partitions. Returns `None` if it existed.
 pub async fn create_dead_letter_topic<A: QueueAdmin>(
     admin: &mut A,
     name: &str,
@@ -256,10 +259,6 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
         }
     }
     let limit = largest.saturating_add(DEAD_LETTER_OVERHEAD).min(MESSAGE_BYTES_MAX.into()).to_string();
-    let replication_factor = match replication_factor {
-        None => factor_above_default(admin, sources).await?,
-        requested => requested,
-    };
     let mut topic = new_topic(name, Some(1), replication_factor);
     for (name, value) in values.into_iter().chain([(MAX_MESSAGE_BYTES, limit.as_str())]) {
         topic.configs.push(CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
@@ -268,6 +267,14 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
         let max = admin.broker_config(rule.max).await?;
         let value = if max.is_empty() { "-1".into() } else { max };
         topic.configs.push(CreatableTopicConfig { name: rule.config.into(), value: Some(value) });
+    }
+    if replication_factor.is_none()
+        && let Some(replication_factor) = factor_above_default(admin, sources).await?
+    {
+        match admin.create_topic(CreatableTopic { replication_factor, ..topic.clone() }).await {
+            Err(error) if A::is(&error, ErrorCode::InvalidReplicationFactor) => {}
+            result => return result,
+        }
     }
     admin.create_topic(topic).await
 }

@@ -345,10 +345,10 @@ fn a_queue_that_a_receive_creates_honours_delays_and_dead_letters_malformed_ones
     assert_eq!(queues.json("queue list"), json!([]));
     queues.run("queue create t --no-dead-letter-topic");
     assert_eq!(queues.finish("t", 1, "accept"), ["now"]);
-    assert_eq!(queues.api.get("/groups/t/configs/rookery.share.deleted")["value"], "false");
+    assert_eq!(queues.api.get("/groups/t/configs/rookery.share.deleted.at")["value"], "0");
 
     // As during a deletion, when only the partition's leader can refuse a receive.
-    queues.run("config set group t rookery.share.deleted=true --yes");
+    queues.run("config set group t rookery.share.deleted.at=1 --yes");
     queues.run("group delete t");
     assert_eq!(queues.post("t/receive", json!({})).0, 404);
     assert_eq!(queues.json("queue list"), json!([]));

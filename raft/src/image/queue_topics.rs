@@ -21,9 +21,10 @@ pub const CREATED_TOPIC_IDS: &str = "rookery.share.created.topic.ids";
 /// The group config in which a mirror lists the copies of the topics that wait for the queue on the
 /// source, as `ID:RETENTION_MS` and separated by commas. Needs `metadata.version` 9.
 pub const MIRRORED_TOPICS: &str = "rookery.share.mirrored.topics";
-/// The group config that a deleted queue leaves if one of its topics stays. A receive that created
-/// the group again would deliver the finished records. Needs `metadata.version` 9.
-pub const DELETED: &str = "rookery.share.deleted";
+/// The group config that a deleted queue leaves if one of its topics stays: the time of the
+/// deletion, in Unix milliseconds. A receive that created the group again would deliver the
+/// finished records. Needs `metadata.version` 9.
+pub const DELETED: &str = "rookery.share.deleted.at";
 
 /// The value of [`MIRRORED_TOPICS`]: the `retention.ms` that the mirror has given each topic.
 pub type MirroredTopics = BTreeMap<TopicId, i64>;
@@ -81,8 +82,17 @@ pub fn created(image: &MetadataImage, queue: &str) -> BTreeSet<TopicId> {
 
 /// Whether the queue has been deleted, and not set up since.
 pub fn is_deleted(image: &MetadataImage, queue: &str) -> bool {
-    let set = image.configs.of(&ConfigResource { kind: ConfigResourceType::Group, name: queue.to_owned() });
-    set.and_then(|set| set.get(DELETED)).is_some_and(|value| value == "true")
+    deleted_at(image, &ConfigResource { kind: ConfigResourceType::Group, name: queue.to_owned() }).is_some()
+}
+
+/// The queues that were deleted before `unix_ms`, and not set up since.
+pub fn deleted_before(image: &MetadataImage, unix_ms: i64) -> impl Iterator<Item = &ConfigResource> {
+    let groups = image.configs.others.keys().filter(|resource| resource.kind == ConfigResourceType::Group);
+    groups.filter(move |group| deleted_at(image, group).is_some_and(|at| at < unix_ms))
+}
+
+fn deleted_at(image: &MetadataImage, group: &ConfigResource) -> Option<i64> {
+    image.configs.of(group)?.get(DELETED)?.trim().parse().ok().filter(|at| *at > 0)
 }
 
 /// The topics whose retention by time waits for the unfinished records of a queue.

@@ -119,16 +119,17 @@ impl QueueAdmin for KafkaClient {
         no_such_queue(queue).into()
     }
 
+    fn is(error: &anyhow::Error, code: ErrorCode) -> bool {
+        error.downcast_ref().and_then(ClientError::kafka) == Some(code)
+    }
+
     async fn group(&mut self, id: &str) -> Result<Option<QueueGroup>> {
         let group = share_snapshot(self, id).await?;
         Ok(group.exists.then_some(QueueGroup { members: group.members, topics: group.topics }))
     }
 
     async fn broker_config(&mut self, name: &str) -> Result<SmolStr> {
-        let is_denied = |error: &anyhow::Error| {
-            error.downcast_ref::<ClientError>().and_then(ClientError::kafka)
-                == Some(ErrorCode::ClusterAuthorizationFailed)
-        };
+        let is_denied = |error: &anyhow::Error| Self::is(error, ErrorCode::ClusterAuthorizationFailed);
         match self.patiently(async |client| broker_config(client, name).await).await {
             Err(denial) if is_denied(&denial) => dead_letter_rule(self.admin_api(), name).map_err(|error| {
                 denial.context(format!(

@@ -23,6 +23,8 @@ const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
+/// Asks the controller for its default replication factor.
+const DEFAULT_FACTOR: i16 = -1;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A topic that the broker creates accepts this much more than the source, for the added headers.
 const HEADROOM_BYTES: i64 = 64 << 10;
@@ -125,22 +127,27 @@ async fn create(broker: &Broker, image: &MetadataImage, name: &str, source: &str
     // Only a topic with the default factor grows as brokers join.
     let default = default_factor(image, broker.config.topics.replication_factor);
     let above_default = i16::try_from(replicas).ok().filter(|_| replicas > default);
-    let topic = NewTopic {
-        name: name.to_owned(),
-        partitions: -1,
-        replication_factor: above_default.unwrap_or(-1),
-        configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),
-        ..Default::default()
-    };
-    let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics: vec![topic], validate_only: false });
     let failed =
         |cause: String| RpcError::new(ErrorCode::UnknownTopicOrPartition, format!("cannot create it: {cause}"));
-    let response = broker.call_controller(request, CREATE_TIMEOUT).await.map_err(|error| failed(error.to_string()))?;
-    if let ControllerResponse::CreateTopics(results) = response
-        && let Some(Err(error)) = results.first()
-        && !matches!(error, ControllerError::TopicAlreadyExists(_))
-    {
-        return Err(failed(error.to_string()));
+    // Too few brokers may take new partitions for the source's factor.
+    for replication_factor in above_default.into_iter().chain([DEFAULT_FACTOR]) {
+        let topics = vec![NewTopic {
+            name: name.to_owned(),
+            partitions: -1,
+            replication_factor,
+            configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),
+            ..Default::default()
+        }];
+        let request = ControllerRequest::CreateTopics(CreateTopicsRequest { topics, validate_only: false });
+        let response = broker.call_controller(request, CREATE_TIMEOUT).await;
+        let ControllerResponse::CreateTopics(results) = response.map_err(|error| failed(error.to_string()))? else {
+            break;
+        };
+        match results.first() {
+            Some(Err(ControllerError::InvalidReplicationFactor(_))) if replication_factor != DEFAULT_FACTOR => {}
+            Some(Err(ControllerError::TopicAlreadyExists(_)) | Ok(_)) | None => break,
+            Some(Err(error)) => return Err(failed(error.to_string())),
+        }
     }
     let mut images = broker.images();
     let _ = tokio::time::timeout(CREATE_TIMEOUT, images.wait_for(|image| image.topics.by_name(name).is_some())).await;

@@ -89,7 +89,11 @@ fn a_deletion_removes_only_the_topics_that_are_the_queues_alone() {
     queues.run("queue configure replaced");
     assert_eq!(queues.json("queue delete replaced")["deleted_topics"], json!(["dlq.replaced"]));
     queues.run("queue create spared");
+    queues.run("config set group ancient rookery.share.deleted.at=1 --yes");
     assert_eq!(queues.json("queue delete spared --keep-topics")["deleted_topics"], json!([]));
+    let is_marked =
+        |queue| queues.api.get(&format!("/groups/{queue}/configs/rookery.share.deleted.at"))["value"] != "0";
+    assert_eq!(["ancient", "replaced", "spared"].map(is_marked), [false, true, true], "only old marks expire");
     assert_eq!(["replaced", "spared", "dlq.spared"].map(|topic| queues.has_topic(topic)), [true; 3]);
 
     queues.run("topic delete q");
@@ -198,22 +202,28 @@ fn a_lock_survives_the_removal_of_a_follower() {
 }
 
 #[test]
-fn a_new_dead_letter_topic_has_the_replicas_of_its_source() {
+fn a_new_dead_letter_topic_has_the_replicas_of_its_source_unless_too_few_brokers_take_them() {
     let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
     (0..2).for_each(|node| cluster.launch_with(node, &["--set=default.replication.factor=1"]));
     (0..2).for_each(|node| cluster.wait_ready(node));
     let queues = Queues { api: Api::of(&cluster, 0), cluster };
     queues.run("queue create q --replication-factor 2");
-    queues.run("queue create by-command --topic q");
-    assert_eq!(queues.api.request("PUT", "/share-groups/by-route", r#"{"topic_name":"q"}"#).0, 201);
     queues.run("config set broker all errors.deadletterqueue.auto.create.topics.enable=true");
-    queues.run("config set group q errors.deadletterqueue.topic.name=dlq.by-broker --yes");
-    queues.run("queue send q a --header rookery.deliver.at=malformed");
-    for topic in ["dlq.by-command", "dlq.by-route", "dlq.by-broker"] {
-        queues.cluster.until(topic, || {
-            queues.post("q/receive", json!({ "wait_ms": 0 }));
-            queues.has_topic(topic).then_some(())
-        });
-        assert_eq!(queues.api.get(&format!("/topics/{topic}"))["replication_factor"], 2, "{topic}");
+    for replicas in [2, 1] {
+        if replicas == 1 {
+            queues.run("config set broker 2 cordoned.log.dirs=* --yes");
+        }
+        queues.run(&format!("queue create by-command-{replicas} --topic q"));
+        let route = format!("/share-groups/by-route-{replicas}");
+        assert_eq!(queues.api.request("PUT", &route, r#"{"topic_name":"q"}"#).0, 201);
+        queues.run(&format!("config set group q errors.deadletterqueue.topic.name=dlq.by-broker-{replicas} --yes"));
+        queues.run("queue send q a --header rookery.deliver.at=malformed");
+        for topic in ["command", "route", "broker"].map(|creator| format!("dlq.by-{creator}-{replicas}")) {
+            queues.cluster.until(&topic, || {
+                queues.post("q/receive", json!({ "wait_ms": 0 }));
+                queues.has_topic(&topic).then_some(())
+            });
+            assert_eq!(queues.api.get(&format!("/topics/{topic}"))["replication_factor"], replicas, "{topic}");
+        }
     }
 }

@@ -6,7 +6,7 @@
 use super::ConfigType::{self, *};
 use super::Effect::{Does, Nothing};
 use super::broker::{STICKY_ONLY, TELEMETRY};
-use super::{ConfigDef, INT};
+use super::{ConfigDef, INT, LONG};
 use crate::image::queue_topics::{CREATED_TOPIC_IDS, DELETED, MIRRORED_TOPICS};
 
 /// The group config in which `rookery apply` records the resources that one owner has declared or
@@ -44,7 +44,7 @@ pub const GROUP_CONFIGS: &[ConfigDef] = &[
     does(CREATED_TOPIC_IDS, List, "", "ids of the topics that were created for this queue; only the setup of a queue should set it"),
     does("rookery.share.delay.header.enable", Boolean, "false", "deliver a record no earlier than its header `rookery.deliver.at` (Unix milliseconds or an RFC 3339 time)"),
     def("rookery.share.delay.max.ms", Int(0, INT), "86400000", "a delay is never shortened"),
-    does(DELETED, Boolean, "false", "keep HTTP receives from creating this queue again; only the deletion of a queue should set it"),
+    does(DELETED, Long(0, LONG), "0", "when this queue was deleted, in Unix milliseconds, which keeps HTTP receives from creating it again; only the deletion of a queue should set it"),
     does("rookery.share.delivery.delay.ms", Int(0, INT), "0", "minimum time between a record's timestamp and its first delivery, in milliseconds"),
     does("rookery.share.max.waiting.records", Int(100, 12_000_000), "12000000", "number of waiting records at which a share-partition stops reading new ones"),
     does(MIRRORED_TOPICS, List, "", "ids of the mirrored topics whose copied `retention.ms` waits for this queue, each with that value; only a mirror should set it"),

@@ -309,6 +309,10 @@ impl Steps {
 impl QueueAdmin for Steps {
     type Error = Problem;
 
+    fn is(problem: &Problem, code: ErrorCode) -> bool {
+        problem.is(code)
+    }
+
     fn invalid(message: String) -> Problem {
         Problem::bad_request(message)
     }

@@ -6,7 +6,8 @@
 //! that are named after it, and only if every coordinator confirms that no other group uses them.
 //!
 //! If a consumed topic stays, so does the config [`queue_topics::DELETED`]. HTTP receivers are not
-//! members, so they may still be running.
+//! members, so they may still be running. A deletion that adds such a mark removes those older than
+//! 30 days, so that temporary queues leave a bounded number.
 //!
 //! The redrive cursor, which records the dead letters that were delivered again (*redriven*), stays
 //! with the dead-letter topic, so that a later queue of the same name is not offered the dead
@@ -22,23 +23,29 @@ use axum::Json;
 use axum::extract::State;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rookery_api::{DeleteQueueResponse, KeptTopic, PurgeResponse};
+use rookery_base::clock;
 use rookery_client::configs::{self, Change};
 use rookery_client::queue_setup::{QUEUE_CONFIG_PREFIXES, QueueAdmin};
 use rookery_client::share_groups::{CURSOR_PREFIX, DEAD_LETTER_TOPIC, WITHOUT_LAG};
 use rookery_client::{ClientError, check};
 use rookery_protocol::codec::SmolStr;
 use rookery_protocol::error::ErrorCode;
-use rookery_protocol::messages::DeleteTopicsRequest;
 use rookery_protocol::messages::delete_topics::DeleteTopicState;
+use rookery_protocol::messages::{DeleteTopicsRequest, IncrementalAlterConfigsRequest};
 use rookery_protocol::topics::is_internal;
 use rookery_raft::controller::topic_rules::{DELETION_PROTECTION, is_protected};
 use rookery_raft::ids::{TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, queue_topics};
 use rookery_raft::record::AclOperation::{Delete, Describe};
-use rookery_raft::record::FeatureLevel;
+use rookery_raft::record::{ConfigResource, FeatureLevel};
 use rookery_security::acl::Action;
 use serde::Deserialize;
 use utoipa::ToSchema;
+
+/// How long the mark of a deleted queue lasts at least.
+const MARK_LIFETIME_MS: i64 = 30 * 24 * 60 * 60 * 1000;
+/// The most marks that one deletion removes.
+const OLD_MARKS_MAX: usize = 100;
 
 /// An empty object.
 #[derive(Deserialize, ToSchema)]
@@ -131,8 +138,7 @@ pub async fn delete_queue(
         if image.features.is_finalized(FeatureLevel::METADATA_9)
             && consumed.iter().any(|name| !plan.deleted_topics.contains(name))
         {
-            let mark = [(SmolStr::new(queue_topics::DELETED), Change::Set("true".into()))];
-            steps.alter_configs(configs::alter(&configs::of_group(queue), mark, validate_only)).await?;
+            mark_deleted(caller, image, queue).await?;
         }
         for name in &plan.deleted_topics {
             delete_topic(caller, named::topic(image, name)?.id).await?;
@@ -146,6 +152,23 @@ pub async fn delete_queue(
         steps.alter_configs(configs::alter(&configs::of_group(queue), removals, validate_only)).await?;
     }
     Ok(Json(plan))
+}
+
+/// Leaves the mark of a deleted queue, and removes old ones.
+async fn mark_deleted(caller: &Caller, image: &MetadataImage, queue: &str) -> Result<(), Problem> {
+    let validate_only = false;
+    let alter = |group: &ConfigResource, change| {
+        configs::alter(group, [(SmolStr::new(queue_topics::DELETED), change)], validate_only)
+    };
+    let guard = caller.controller()?.stalls().clock();
+    let now_ms = guard.not_behind(clock::unix_ms());
+    let old = queue_topics::deleted_before(image, now_ms - MARK_LIFETIME_MS).take(OLD_MARKS_MAX);
+    let resources = Vec::from_iter(old.flat_map(|group| alter(group, Change::Delete).resources));
+    if !resources.is_empty() && guard.trusts(now_ms) {
+        let removal = IncrementalAlterConfigsRequest { resources, validate_only };
+        Steps::new(&caller.acting_as_node()).alter_configs(removal).await?;
+    }
+    Steps::new(caller).alter_configs(alter(&configs::of_group(queue), Change::Set(now_ms.to_string().into()))).await
 }
 
 fn config_removals(image: &MetadataImage, queue: &str) -> Vec<(SmolStr, Change)> {
