@@ -7,7 +7,7 @@ use rookery_raft::image::MetadataImage;
 use rookery_raft::quorum::{MemoryDisk, MemorySnapshots, SnapshotStore};
 use rookery_replica::partition::Partition;
 use rookery_replica::testing::batches::read;
-use rookery_storage::{LogConfig, LogDirectory, LogStore, MemoryStore, PartitionLog, StoreHealth};
+use rookery_storage::{CompactionState, LogConfig, LogDirectory, LogStore, MemoryStore, PartitionLog, StoreHealth};
 use rookery_testing::invariants::Record;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -222,7 +222,9 @@ pub(super) fn durable(store: &Arc<MemoryStore>) -> BTreeMap<TopicIdPartition, Ve
     }
     let store: Arc<dyn LogStore> = store.clone();
     let directory = LogDirectory::open(store, LogConfig::default(), 0).expect("opens");
-    let logs = directory.logs().into_iter().filter(|log| log.compaction_state().clean_offset <= 0);
+    // A copy of a compacted log has only a basis, and so has a log during its first pass.
+    let is_uncompacted = |state: CompactionState| state.clean_offset.max(state.basis_offset) <= 0;
+    let logs = directory.logs().into_iter().filter(|log| is_uncompacted(log.compaction_state()));
     let logs = logs.filter(|log| !is_other_topic(log.topic_id_partition()));
     logs.map(|log| (log.topic_id_partition(), both_tiers(&log, log.offsets().synced_end))).collect()
 }
