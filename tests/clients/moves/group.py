@@ -169,6 +169,11 @@ class Group:
             found = consumer.committed([TopicPartition(self.name, partition) for partition in PARTITIONS], PATIENCE)
         return [committed.offset for committed in sorted(found, key=lambda committed: committed.partition)]
 
+    def fetch_members(self) -> list[str]:
+        """The client ids of the members."""
+        described = admin.describe_consumer_groups([self.name])[self.name].result(PATIENCE)
+        return [member.client_id for member in described.members]
+
     def aborts(self) -> list[tuple[int, int]]:
         """The partition and offset of each record whose transaction the library aborted."""
         return [(int(partition), int(offset)) for partition, offset in ABORT.findall(self.log.read_text())]

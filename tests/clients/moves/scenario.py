@@ -175,6 +175,8 @@ def stuck_member(group: Group) -> None:
     # With KIP-848, a removed Java member rejoins in the background, and gets partitions again.
     rejoins = (group.variant.client, group.variant.protocol) == ("java", "consumer")
     if outcome.progress[stuck] != "removed" or rejoins:
+        # Until a heartbeat tells it of its removal, it would deliver the old records in its buffer.
+        group.wait("the stuck member is in the group", lambda: not rejoins or stuck in group.fetch_members())
         group.release(stuck)
     await_sequel(group)
     for partition in PARTITIONS:
