@@ -235,8 +235,8 @@ fn new_topic(name: &str, partitions: Option<i32>, replication_factor: Option<i16
 }
 
 /// Creates a dead-letter topic with the longest retention that the cluster allows. It takes the
-/// highest durability and record size among `sources`, and their highest replication factor if
-/// enough brokers take new partitions. Returns `None` if it existed.
+/// highest durability and record size among `sources`, and their highest replication factor as far
+/// as brokers take new partitions. Returns `None` if it existed.
 pub async fn create_dead_letter_topic<A: QueueAdmin>(
     admin: &mut A,
     name: &str,
@@ -268,26 +268,26 @@ pub async fn create_dead_letter_topic<A: QueueAdmin>(
         let value = if max.is_empty() { "-1".into() } else { max };
         topic.configs.push(CreatableTopicConfig { name: rule.config.into(), value: Some(value) });
     }
-    if replication_factor.is_none()
-        && let Some(replication_factor) = factor_above_default(admin, sources).await?
-    {
-        match admin.create_topic(CreatableTopic { replication_factor, ..topic.clone() }).await {
-            Err(error) if A::is(&error, ErrorCode::InvalidReplicationFactor) => {}
-            result => return result,
+    if replication_factor.is_none() {
+        for replication_factor in factors_above_default(admin, sources).await? {
+            match admin.create_topic(CreatableTopic { replication_factor, ..topic.clone() }).await {
+                Err(error) if A::is(&error, ErrorCode::InvalidReplicationFactor) => {}
+                result => return result,
+            }
         }
     }
     admin.create_topic(topic).await
 }
 
-/// The highest replication factor among `topics`, if it exceeds the default. Otherwise a new topic
-/// keeps the default, with which it also grows as brokers join.
-async fn factor_above_default<A: QueueAdmin>(admin: &mut A, topics: &[String]) -> Result<Option<i16>, A::Error> {
+/// The replication factors that exceed the default, from the highest among `topics` down. Without
+/// one, a new topic keeps the default, with which it also grows as brokers join.
+async fn factors_above_default<A: QueueAdmin>(admin: &mut A, topics: &[String]) -> Result<Vec<i16>, A::Error> {
     let mut highest: usize = 0;
     for topic in topics {
         highest = highest.max(admin.replication_factor(topic).await?);
     }
     let default: usize = admin.broker_config(DEFAULT_REPLICATION_FACTOR).await?.parse().unwrap_or(1);
-    Ok(i16::try_from(highest).ok().filter(|_| highest > default))
+    Ok((default + 1..=highest).rev().filter_map(|factor| i16::try_from(factor).ok()).collect())
 }
 
 /// Makes an existing topic admit dead letters. If it already does, the user needs only one of the

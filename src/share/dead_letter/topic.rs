@@ -126,11 +126,11 @@ async fn create(broker: &Broker, image: &MetadataImage, name: &str, source: &str
     let replicas = partitions.map(|(_, partition)| partition.replication_factor()).max().unwrap_or(0);
     // Only a topic with the default factor grows as brokers join.
     let default = default_factor(image, broker.config.topics.replication_factor);
-    let above_default = i16::try_from(replicas).ok().filter(|_| replicas > default);
+    let above_default = (default + 1..=replicas).rev().filter_map(|factor| i16::try_from(factor).ok());
     let failed =
         |cause: String| RpcError::new(ErrorCode::UnknownTopicOrPartition, format!("cannot create it: {cause}"));
     // Too few brokers may take new partitions for the source's factor.
-    for replication_factor in above_default.into_iter().chain([DEFAULT_FACTOR]) {
+    for replication_factor in above_default.chain([DEFAULT_FACTOR]) {
         let topics = vec![NewTopic {
             name: name.to_owned(),
             partitions: -1,

@@ -202,16 +202,16 @@ fn a_lock_survives_the_removal_of_a_follower() {
 }
 
 #[test]
-fn a_new_dead_letter_topic_has_the_replicas_of_its_source_unless_too_few_brokers_take_them() {
-    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker]);
-    (0..2).for_each(|node| cluster.launch_with(node, &["--set=default.replication.factor=1"]));
-    (0..2).for_each(|node| cluster.wait_ready(node));
+fn a_new_dead_letter_topic_has_the_replicas_of_its_source_as_far_as_brokers_take_them() {
+    let mut cluster = Cluster::planned(&[Role::Both, Role::Broker, Role::Broker]);
+    (0..3).for_each(|node| cluster.launch_with(node, &["--set=default.replication.factor=1"]));
+    (0..3).for_each(|node| cluster.wait_ready(node));
     let queues = Queues { api: Api::of(&cluster, 0), cluster };
-    queues.run("queue create q --replication-factor 2");
+    queues.run("queue create q --replication-factor 3");
     queues.run("config set broker all errors.deadletterqueue.auto.create.topics.enable=true");
-    for replicas in [2, 1] {
-        if replicas == 1 {
-            queues.run("config set broker 2 cordoned.log.dirs=* --yes");
+    for replicas in [3, 2, 1] {
+        if replicas < 3 {
+            queues.run(&format!("config set broker {} cordoned.log.dirs=* --yes", replicas + 1));
         }
         queues.run(&format!("queue create by-command-{replicas} --topic q"));
         let route = format!("/share-groups/by-route-{replicas}");
