@@ -7,6 +7,7 @@ use super::output::{OutputArgument, joined, say};
 use anyhow::{Result, bail};
 use clap::Args;
 use rookery_api::{SecurityStatus, UpgradeState, UpgradeStatus};
+use rookery_raft::record::FeatureLevel;
 use serde_json::json;
 
 /// Switch to the new version's formats once every node runs it; this cannot be undone
@@ -23,6 +24,10 @@ pub struct FinalizeArguments {
 
 pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: OutputArgument) -> Result<()> {
     let mut status = status(address)?;
+    // Such a node knows only its own levels, and would call an unfinished upgrade finalized.
+    if is_older(&status) {
+        bail!("the node at {address} runs an older version than this command; upgrade every node first");
+    }
     if !status.topics_to_compact.is_empty() {
         say("Finalizing starts log compaction, which permanently deletes superseded records from:");
         abridged(status.topics_to_compact.iter().map(|topic| format!("topic {topic}"))).into_iter().for_each(say);
@@ -67,6 +72,12 @@ pub fn status(address: &HttpAddress) -> Result<UpgradeStatus> {
         }
         response => Ok(response?.body),
     }
+}
+
+/// Whether the responding node lacks a feature level of this command's release.
+fn is_older(status: &UpgradeStatus) -> bool {
+    FeatureLevel::latest()
+        .any(|own| !status.features.iter().any(|feature| feature.name == own.name && feature.latest >= own.level))
 }
 
 /// One line with the state and the next step.

@@ -184,6 +184,8 @@ fn check_finalizing_is_refused(cluster: &Cluster, old_supported: i16) {
     let error = try_command(cluster, FINALIZE).expect_err("finalized beside an old node");
     eprintln!("finalizing is refused: {}", error.trim());
     assert!(error.contains("older version: 3"), "{error}");
+    let error = try_command_at(cluster, 2, FINALIZE).expect_err("finalized through an old node");
+    assert!(error.contains("upgrade every node first"), "{error}");
     // The command checks before it asks the controller; Kafka's tools do not.
     let response = update_features(cluster, &[("metadata.version", old_supported + 1)]);
     assert_eq!(response.error_code, ErrorCode::InvalidUpdateVersion.code(), "{response:?}");
