@@ -159,13 +159,13 @@ pub fn run(mut arguments: DoctorArguments) -> Result<()> {
             let status = upgrade::status(http).ok();
             findings.extend(status.as_ref().and_then(pending_upgrade));
             findings.extend(upgrade_steps::check(&config, http, view, status.as_ref()));
-            findings.extend(security::check(http));
+            findings.extend(security::check(&config, http));
         }
         (_, Some(Err(error))) if is_running => {
             findings.push(Finding {
                 what: "cluster".to_owned(),
                 verdict: Verdict::Warning,
-                found: format!("not checked: {error:#}"),
+                found: format!("not checked, nor are its upgrade steps: {error:#}"),
             });
         }
         _ => {

@@ -5,11 +5,17 @@ use super::{Finding, Verdict};
 use crate::confirm::abridged;
 use crate::http::HttpAddress;
 use rookery_api::{NodeSecurity, SecurityStatus};
+use rookery_base::config::{PeerMode, ServerConfig};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn check(http: &HttpAddress) -> Vec<Finding> {
+/// The names of the variants of `PeerMode`, in their order.
+const PEER_MODES: [&str; 4] = ["off", "accept", "send", "require"];
+
+pub(super) fn check(config: &ServerConfig, http: &HttpAddress) -> Vec<Finding> {
     match http.get::<SecurityStatus>("/admin/v1/security") {
-        Ok(status) => findings(&status).into_iter().chain(certificates(&status)).collect(),
+        Ok(status) => {
+            findings(&status).into_iter().chain(certificates(&status)).chain(peer_mode(config, &status)).collect()
+        }
         Err(error) => vec![finding("security", false, format!("not checked: {error:#}"))],
     }
 }
@@ -21,6 +27,24 @@ fn finding(what: &str, is_ok: bool, found: String) -> Finding {
 fn certificates(status: &SecurityStatus) -> Vec<Finding> {
     let problems: BTreeSet<_> = status.nodes.values().flat_map(|node| &node.certificate_problems).collect();
     abridged(problems.into_iter().cloned()).into_iter().map(|text| finding("client certificate", false, text)).collect()
+}
+
+/// Fails if a node with these settings could not talk to the running nodes. Settings without a
+/// secret may not be a node's, so they are not compared.
+fn peer_mode(config: &ServerConfig, status: &SecurityStatus) -> Option<Finding> {
+    let own = config.settings.peer_mode().ok().filter(|mode| *mode != PeerMode::Off)? as usize;
+    // This node's present mode matters only as evidence for the nodes that did not respond.
+    let others = status.nodes.iter().filter(|(id, _)| **id != config.node_id.0 || !status.unchecked_nodes.is_empty());
+    let modes =
+        others.filter_map(|(id, node)| Some((id, PEER_MODES.iter().position(|mode| *mode == node.peer_security)?)));
+    let (id, mode) = modes.filter(|(_, mode)| mode.abs_diff(own) > 1).max_by_key(|(_, mode)| mode.abs_diff(own))?;
+    let next = PEER_MODES[if mode < own { mode + 1 } else { mode - 1 }];
+    let found = format!(
+        "with {}, this node could not talk to nodes with {}, such as node {id} now; restart every node with \
+         peer.security={next} first",
+        PEER_MODES[own], PEER_MODES[mode]
+    );
+    Some(Finding { what: "peer.security".to_owned(), verdict: Verdict::Failed, found })
 }
 
 fn modes(node: &NodeSecurity) -> [&str; 3] {

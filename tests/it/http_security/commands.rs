@@ -136,6 +136,25 @@ fn commands_use_each_mechanism_and_reauthenticate() {
 }
 
 #[test]
+fn doctor_refuses_a_peer_mode_that_would_cut_the_node_off() {
+    let cluster = Cluster::start(1);
+    let (bootstrap, data) = (cluster.bootstrap(), cluster.data_dir(0));
+    let refusal = |node_id: &str, mode: &str| {
+        let (mode, secret) =
+            (format!("--set=peer.security={mode}"), format!("--set=cluster.secret={}=", &"k3Qw".repeat(11)[1..]));
+        let node = ["--node-id", node_id, "--data-dir", data.to_str().unwrap(), &mode, &secret];
+        let output = rookery(&[&["doctor", "--bootstrap", &bootstrap, "--output=json"], &node[..]].concat(), "");
+        let findings: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        findings.into_iter().find(|finding| finding["what"] == "peer.security")
+    };
+    for mode in ["send", "require"] {
+        let finding = refusal("2", mode).expect(mode);
+        assert!(finding["verdict"] == "failed" && finding["found"].to_string().contains("=accept first"), "{finding}");
+    }
+    assert_eq!([refusal("2", "accept"), refusal("1", "require")], [None, None]);
+}
+
+#[test]
 fn doctor_names_the_clients_that_enforcement_would_stop() {
     let mut cluster = Cluster::planned(&[Role::Both]);
     cluster.launch_with(0, &["--set=authorizer.class.name=standard", "--set=authorizer.mode=log"]);
