@@ -4,7 +4,7 @@ use super::{Event, Operation};
 use crate::exactly_once::Workload;
 use crate::facts::Facts;
 
-const REQUIRED: [(Operation, &str); 11] = [
+const REQUIRED: [(Operation, &str); 13] = [
     (Operation::DeleteRecords, "log starts moved by DeleteRecords"),
     (Operation::CopySplitBatch, "log starts inside a batch while a replica was away or being added"),
     (Operation::Expire, "logs emptied by retention"),
@@ -16,6 +16,8 @@ const REQUIRED: [(Operation, &str); 11] = [
     (Operation::DeleteGroup, "deleted groups"),
     (Operation::DeleteOffset, "deleted group offsets"),
     (Operation::ResetGroup, "reset groups"),
+    (Operation::PauseGroup, "paused groups"),
+    (Operation::RewindGroup, "rewinds of running groups"),
 ];
 
 /// A description and a count for each case. Operations count only during the faults.

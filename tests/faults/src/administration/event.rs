@@ -22,6 +22,14 @@ pub enum Event {
     GroupChange { group: String, offsets: Vec<(i32, Offset)>, is_confirmed: bool },
     /// The offsets of such a group were read, from partition 0 on.
     GroupOffsets { group: String, offsets: Vec<Offset> },
+    /// A consumer has released its partitions in a pause. No value from `first` on was sent yet.
+    Pause { consumer: String, first: Value },
+    /// A consumer's group is about to be resumed.
+    Resumption { consumer: String },
+    /// A rewind of a consumer's group, which was requested after `since`, was accepted.
+    Rewind { consumer: String, since: Time },
+    /// A consumer's group was deleted while it had no members, with any pause and rewind.
+    GroupDeletion { consumer: String },
     /// The cluster showed the result of an operation.
     Effect { operation: Operation },
     /// A consumer got records.
@@ -123,4 +131,8 @@ pub enum Operation {
     DeleteOffset,
     /// A group has new offsets.
     ResetGroup,
+    /// The member of a paused group has released its partitions.
+    PauseGroup,
+    /// A rewind of a running group was accepted.
+    RewindGroup,
 }

@@ -104,7 +104,11 @@ impl Operator {
         let (operation, offsets, result) = match action {
             Action::DeleteLive => {
                 let refusals = [ErrorCode::NonEmptyGroup.code(), ErrorCode::GroupIdNotFound.code()];
-                return succeeded(Some(self.delete(coordinator, &group)?).filter(|code| !refusals.contains(code)));
+                let code = self.delete(coordinator, &group)?;
+                if code == 0 {
+                    self.tools.record(Event::GroupDeletion { consumer: group[PREFIX.len()..].to_owned() })?;
+                }
+                return succeeded(Some(code).filter(|code| !refusals.contains(code)));
             }
             Action::Reset => {
                 self.next_offset += 1;

@@ -1,10 +1,10 @@
 //! The administration workload: topics and groups change at random, during the faults, under
 //! consumers that live for the whole run.
 //!
-//! A thread of the harness administers each of three [`topics`] and writes its records, and another
-//! administers [`groups`]. The client programs run the [`Consumer`]s. All record [`Event`]s, which
-//! [`Ledger`] indexes for the checkers. [`progress`] judges the consumers after each fault, and
-//! [`coverage`] decides if the run tested enough.
+//! A thread of the harness administers each of three [`topics`] and writes its records. Two others
+//! administer idle [`groups`] and [`running_groups`]. The client programs run the [`Consumer`]s.
+//! All record [`Event`]s, which [`Ledger`] indexes for the checkers. [`progress`] judges the
+//! consumers after each fault, and [`coverage`] decides if the run tested enough.
 //!
 //! The checkers rely on these rules:
 //!
@@ -22,6 +22,7 @@ mod event;
 mod groups;
 mod ledger;
 pub mod progress;
+mod running_groups;
 pub mod session;
 mod topics;
 
@@ -29,7 +30,7 @@ pub use event::{Batch, Confirmation, Deletion, Event, Log, Operation, Partition}
 pub use ledger::Ledger;
 
 use crate::exactly_once::Workload;
-use crate::history::{Journal, Value};
+use crate::history::{Journal, Offset, Value};
 use crate::worker::Worker;
 use crate::workload::Library;
 use anyhow::Result;
@@ -45,6 +46,10 @@ use std::time::Duration;
 pub const PREFIX: &str = "faults-admin-";
 /// Loses records only to DeleteRecords.
 pub const PURGED: &str = "faults-admin-purged";
+/// The partition of [`PURGED`] that loses no records, so that a rewind has some to deliver again.
+pub const KEPT_PARTITION: i32 = 1;
+/// The target of every rewind, so that a late one cannot undo another.
+pub const REWIND_OFFSET: Offset = 1;
 /// A topic that retention also empties.
 pub const EXPIRING: &str = "faults-admin-expiring";
 /// A topic that is also deleted and created again.
@@ -178,6 +183,8 @@ pub fn start(setup: &Setup<'_>, control: &Arc<Control>) -> Result<Vec<Worker>> {
         workers.push(Worker::start(interval, move || operator.step()));
     }
     let mut operator = groups::Operator::new(tools("faults-admin-groups")?, setup.consumers);
+    workers.push(Worker::start(interval, move || operator.step()));
+    let mut operator = running_groups::Operator::new(tools("faults-admin-running-groups")?, setup.consumers);
     workers.push(Worker::start(interval, move || operator.step()));
     Ok(workers)
 }

@@ -1,6 +1,9 @@
 //! Writes batches of several records to one topic, and administers it.
 
-use super::{Batch, Confirmation, Deck, Deletion, EXPIRING, Event, Mode, Operation, PURGED, Partition, ThreadContext};
+use super::{
+    Batch, Confirmation, Deck, Deletion, EXPIRING, Event, KEPT_PARTITION, Mode, Operation, PURGED, Partition,
+    ThreadContext,
+};
 use crate::history::{Clock, Offset};
 use anyhow::{Context, Result, ensure};
 use rand::RngExt;
@@ -162,6 +165,9 @@ impl Operator {
     fn perform(&mut self, action: Action, topic: &MetadataResponseTopic) -> Result<()> {
         let partition = topic.partitions.choose(&mut self.tools.random).context("there is no partition")?;
         match action {
+            Action::DeleteRecords if (self.topic, partition.partition_index) == (PURGED, KEPT_PARTITION) => {
+                self.delete_records(&topic.partitions[0])?;
+            }
             Action::DeleteRecords => self.delete_records(partition)?,
             Action::Reassign => topic.partitions.iter().try_for_each(|partition| self.reassign(partition))?,
             Action::Elect => self.elect(partition)?,

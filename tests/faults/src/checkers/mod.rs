@@ -82,6 +82,8 @@ const GENERAL: &[(&str, Checker)] = &[
     ("predecessor-record", administration::predecessor),
     ("admin-misplaced", administration::misplaced),
     ("wrong-group-offset", administration::group_offset),
+    ("paused-delivery", administration::paused_delivery),
+    ("rewind-lost", administration::rewind_lost),
     ("mirror-lost", mirror::lost),
     ("mirror-phantom", mirror::phantom),
     ("mirror-visibility", mirror::visibility),

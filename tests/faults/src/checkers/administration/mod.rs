@@ -7,14 +7,16 @@
 #[cfg(test)]
 mod tests;
 
-use crate::administration::{Batch, Event, Ledger, Log, Partition};
+use crate::administration::{Batch, Event, KEPT_PARTITION, Ledger, Log, PURGED, Partition, REWIND_OFFSET};
 use crate::facts::Facts;
-use crate::history::{Offset, Time, Value};
+use crate::history::{Offset, Phase, Time, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// The `min.insync.replicas` of the topics.
 const MIN_IN_SYNC: usize = 2;
+/// A rewind in the last 30 s of the faults may still be under way when the consumers stop.
+const REWIND_TIME: Time = 30_000_000_000;
 
 /// Applies a rule to each read of a partition. Its text continues a sentence about the partition.
 fn each_log(facts: &Facts<'_>, rule: impl Fn(Time, &Log) -> Option<String>) -> Vec<(Time, String)> {
@@ -175,4 +177,52 @@ pub fn group_offset(facts: &Facts<'_>) -> Vec<(Time, String)> {
         }
     }
     found
+}
+
+/// paused-delivery: a consumer got a record that was sent after it had followed a pause, before its
+/// group was resumed.
+pub fn paused_delivery(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let events = &facts.administration.events;
+    let check = |paused: Time, name: &str, first: Value| {
+        let ends = events.iter().filter(|(t, event)| {
+            *t > paused
+                && matches!(event, Event::Resumption { consumer } | Event::GroupDeletion { consumer } if consumer == name)
+        });
+        let end = ends.map(|(t, _)| *t).min().unwrap_or(Time::MAX);
+        events.iter().find_map(|(t, event)| match event {
+            Event::Delivery { consumer, topic, p, rows } if consumer == name && *t < end => {
+                let (o, _) = rows.iter().find(|(_, v)| *v >= first)?;
+                Some((*t, format!("{name} got offset {o} of {topic}-{p}, but it was paused at {paused}")))
+            }
+            _ => None,
+        })
+    };
+    let judge = |(t, event): &(Time, &Event)| match event {
+        Event::Pause { consumer, first } => check(*t, consumer, *first),
+        _ => None,
+    };
+    events.iter().filter_map(judge).collect()
+}
+
+/// rewind-lost: a consumer never got the record to which its group was rewound.
+pub fn rewind_lost(facts: &Facts<'_>) -> Vec<(Time, String)> {
+    let ledger = &facts.administration;
+    let has_finished = ledger.logs.iter().any(|(_, log)| log.is_final);
+    let Some(end) = facts.phase(Phase::Settle).filter(|_| has_finished) else { return Vec::new() };
+    let settles = |name: &str, event: &Event| match event {
+        Event::Delivery { consumer, topic, p: KEPT_PARTITION, rows } => {
+            consumer == name && topic == PURGED && rows.iter().any(|(o, _)| *o == REWIND_OFFSET)
+        }
+        Event::GroupDeletion { consumer } => consumer == name,
+        _ => false,
+    };
+    let judge = |(t, event): &(Time, &Event)| match event {
+        Event::Rewind { consumer, since } if t + REWIND_TIME < end => {
+            let is_settled = ledger.events.iter().any(|(t, event)| t > since && settles(consumer, event));
+            let what = format!("{consumer} was rewound to offset {REWIND_OFFSET} of {PURGED}-{KEPT_PARTITION}");
+            (!is_settled).then(|| (*t, format!("{what}, and never got it again")))
+        }
+        _ => None,
+    };
+    ledger.events.iter().filter_map(judge).collect()
 }

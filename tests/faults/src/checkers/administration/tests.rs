@@ -1,10 +1,10 @@
 //! Tests the administration checkers, each on a history with an anomaly and on similar valid ones.
 
-use crate::administration::{Batch, Confirmation, Deletion, Event, Log, Partition};
+use crate::administration::{Batch, Confirmation, Deletion, Event, KEPT_PARTITION, Log, PURGED, Partition};
 use crate::checkers::all;
 use crate::checkers::testing::HistoryBuilder;
 use crate::facts::Facts;
-use crate::history::{Offset, Op, Value};
+use crate::history::{Offset, Op, Phase, Value};
 use std::ops::Range;
 use uuid::Uuid;
 
@@ -168,4 +168,37 @@ fn a_group_has_the_offset_of_its_last_reset_or_deletion() {
     assert_eq!(reset().change_group(8, false).read_group(7).read_group(8).anomaly_names(), CLEAN);
     assert_eq!(reset().read_group(-1).anomaly_names(), ["wrong-group-offset"]);
     assert_eq!(reset().change_group(-1, true).read_group(7).anomaly_names(), ["wrong-group-offset"]);
+}
+
+#[test]
+fn a_paused_consumer_gets_no_newer_record_until_it_is_resumed() {
+    let consumer = || "c".to_owned();
+    let paused = || written().operator(Event::Pause { consumer: consumer(), first: 103 });
+    let resume = |history: HistoryBuilder| history.operator(Event::Resumption { consumer: consumer() });
+    assert_eq!(resume(paused().consume(0, &[(2, 102)])).consume(0, &[(3, 103)]).anomaly_names(), CLEAN);
+    assert_eq!(resume(paused().consume(0, &[(3, 103)])).anomaly_names(), ["paused-delivery"]);
+    assert_eq!(paused().consume(0, &[(3, 103)]).anomaly_names(), ["paused-delivery"]);
+    let deleted = paused().operator(Event::GroupDeletion { consumer: consumer() });
+    assert_eq!(deleted.consume(0, &[(3, 103)]).anomaly_names(), CLEAN);
+}
+
+#[test]
+fn a_rewound_consumer_gets_the_record_again() {
+    let kept = Partition { topic: PURGED.to_owned(), id: Uuid::from_u128(3), p: KEPT_PARTITION };
+    let deliver = |history: HistoryBuilder, o: Offset| {
+        let (consumer, topic) = ("c".to_owned(), PURGED.to_owned());
+        let event = Event::Delivery { consumer, topic, p: KEPT_PARTITION, rows: vec![(o, 200 + o)] };
+        history.by("consumer", Op::Administration(event))
+    };
+    let anomalies = |next: Offset, seconds_left: u64| {
+        let batch = Batch { partition: kept.clone(), values: 200..203, o: Some(0) };
+        let history = deliver(written().operator(Event::Batch(batch)), 1);
+        let since = history.t + 1;
+        let mut history = deliver(history.operator(Event::Rewind { consumer: "c".to_owned(), since }), next);
+        history.t += seconds_left * 1_000_000_000;
+        let history = history.by("faults", Op::Phase { name: Phase::Settle }).read_log(log(0..6));
+        history.anomaly_names()
+    };
+    assert_eq!([anomalies(1, 60), anomalies(2, 5)], [CLEAN; 2]);
+    assert_eq!(anomalies(2, 60), ["rewind-lost"]);
 }
