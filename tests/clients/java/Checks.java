@@ -386,23 +386,32 @@ public final class Checks {
                 consumer = consumer("group.id", group.id, "partition.assignment.strategy", "org.apache.kafka.clients.consumer." + group.assignor,
                     "heartbeat.interval.ms", 500, "session.timeout.ms", 20_000);
                 consumer.subscribe(Set.of(client + "-group"), this);
-                while (!leaving.get()) {
+                while (!leaving.get() || !release()) {
                     for (var r : consumer.poll(Duration.ofMillis(100))) {
                         if (!getName().equals(group.owners.get(r.partition()))) group.faults.add(getName() + " reads " + r.partition() + ", which it does not own");
                         group.handled.merge(Integer.parseInt(new String(r.value(), StandardCharsets.UTF_8)), 1, Integer::sum);
                     }
                 }
-                // An old client does not call it when it closes. Amid a rebalance all is given up already, and a commit would be refused.
-                if (group.owners.containsValue(getName())) onPartitionsRevoked(consumer.assignment());
                 consumer.close();
             } catch (RuntimeException e) {
                 group.faults.add(getName() + ": " + e);
             }
         }
 
-        void leave() throws InterruptedException {
+        /** Commits and gives up its partitions, which an old client does not do when it closes. */
+        private boolean release() {
+            try {
+                if (group.owners.containsValue(getName())) onPartitionsRevoked(consumer.assignment());
+                return true;
+            } catch (org.apache.kafka.common.errors.RebalanceInProgressException e) {
+                return false; // A cooperative member keeps its partitions, but must poll before it can commit.
+            }
+        }
+
+        void leave() throws InterruptedException, Failure {
             leaving.set(true);
             join();
+            expect(group.faults.isEmpty(), group.faults.toString());
         }
     }
 
