@@ -8,6 +8,8 @@
 //!    another cluster's takeover of the bucket, or a rollback.
 //! 3. **A point below the owner's floor is never chosen**, because its objects may be deleted. The
 //!    floor is the oldest point that is kept (`owner.rs`).
+//! 4. **A point's own image, without its later schemas, decides what the sweep deletes.** The next
+//!    point in the order of names can have an older pointer of `_schemas` than those.
 
 mod format;
 #[cfg(test)]
@@ -21,6 +23,7 @@ use bytes::Bytes;
 use rookery_raft::history::{Ancestry, Stamp};
 use rookery_raft::ids::{ClusterId, MetadataOffset, TermId, TopicIdPartition};
 use rookery_raft::image::MetadataImage;
+use rookery_raft::tiering::RemotePointer;
 use rookery_storage::blocking;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,6 +131,9 @@ pub struct RestorePoint {
     pub groups: BTreeMap<i32, SavedGroups>,
     /// The partitions whose uploads did not finish in time.
     pub incomplete: BTreeSet<TopicIdPartition>,
+    /// A later pointer of `_schemas`, if the image's own may lack the schema of a record in the
+    /// image. From `metadata.version` 9. [`read`] moves it into the image.
+    pub later_schemas: Option<RemotePointer>,
 }
 
 /// Omits the image, which has credentials.
@@ -181,7 +187,19 @@ pub async fn choose(bucket: &Bucket, at_ms: Option<i64>) -> Result<Option<PointN
     Ok(kept(bucket).await?.into_iter().rfind(|name| at_ms.is_none_or(|at_ms| name.time_ms <= at_ms)))
 }
 
+/// Reads a point as a restore needs it: with its later schemas in the image.
 pub async fn read(bucket: &Bucket, keys: &PointKeys, name: &PointName) -> Result<RestorePoint, RemoteError> {
+    let mut point = read_as_written(bucket, keys, name).await?;
+    if let Some(pointer) = point.later_schemas.take()
+        && let Some(id) = point.image.schema_registry().map(|claim| claim.partition())
+    {
+        Arc::make_mut(&mut point.image).replace_remote_pointer(id, pointer);
+    }
+    Ok(point)
+}
+
+/// Reads a point with the image's own pointers. See invariant 4.
+pub async fn read_as_written(bucket: &Bucket, keys: &PointKeys, name: &PointName) -> Result<RestorePoint, RemoteError> {
     let object = bucket.get(&name.key(), format::BYTES_MAX).await?;
     let keys = keys.clone();
     let name = *name;

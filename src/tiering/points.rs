@@ -16,6 +16,8 @@
 //! 5. **A point waits for the replacement of manifests that an abandoned history has swept**,
 //!    because a restore would prefer it to older, intact points. After five minutes it lists those
 //!    partitions as incomplete.
+//! 6. **A point has the schema of each of its records**, unless it lists `_schemas` as incomplete.
+//!    Schemas can change faster than an upload takes, so their pointer may be later than the image.
 
 mod flush;
 mod manifests;
@@ -30,6 +32,7 @@ use parking_lot::Mutex;
 use rookery_api::{BucketState, RestorePointInfo, RestorePointStatus};
 use rookery_base::backoff::Backoff;
 use rookery_coordinator::group::saved::pending_point;
+use rookery_raft::ids::TopicIdPartition;
 use rookery_raft::image::MetadataImage;
 use rookery_remote::owner;
 use rookery_remote::point::{self, PointKeys, PointName, RestorePoint};
@@ -50,6 +53,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
 const STEP_WAIT: Duration = Duration::from_secs(15);
 /// An estimate of a partition's share of a compressed image.
 const PARTITION_BYTES: usize = 64;
+const LOGGED_PARTITIONS: usize = 5;
 
 #[derive(Default)]
 pub struct Points {
@@ -218,8 +222,10 @@ async fn round(tiering: &Arc<Tiering>, is_requested: bool) -> Result<RestorePoin
 
     let (newest, kept) = list_as_owner(tiering).await?;
     catch_up(tiering).await?;
-    let image = flushed.image_with_schemas(tiering, wait.min(STEP_WAIT)).await;
-    let late = flushed.late_partitions();
+    let (image, later_schemas) = flushed.image_with_schemas(tiering, wait.min(STEP_WAIT)).await;
+    let late = flushed.late_partitions().len();
+    let late_names = flushed.late_partitions().iter().take(LOGGED_PARTITIONS).map(|id| partition_name(&image, *id));
+    let late_names = Vec::from_iter(late_names).join(", ");
     let mut incomplete = flushed.incomplete(&image);
     let abandoned = abandoned(&kept, &image);
     // A sweep keeps the restore point up to which it has deleted. So if no kept point is of another
@@ -238,14 +244,14 @@ async fn round(tiering: &Arc<Tiering>, is_requested: bool) -> Result<RestorePoin
         ..describe(&name, Some(incomplete.len()))
     };
     if late > 0 {
-        tracing::warn!(point = %name, partitions = late, "uploads did not finish for the restore point");
+        tracing::warn!(point = %name, partitions = late, first = %late_names, "uploads did not finish for the restore point");
     }
 
     let page_bytes: usize = groups.values().flat_map(|saved| &saved.pages).map(|page| page.len()).sum();
     let partitions: usize = image.topics.iter().map(|topic| topic.partitions.len()).sum();
     let _memory = tiering.memory.take(2 * page_bytes + partitions * PARTITION_BYTES).await;
     check_writable(tiering)?;
-    let point = RestorePoint { time_ms: name.time_ms, image, groups, incomplete };
+    let point = RestorePoint { time_ms: name.time_ms, image, groups, incomplete, later_schemas };
     point::write(&tiering.bucket, &keys, &name, point).await?;
     *tiering.points.state.lock() = State {
         status: RestorePointStatus { newest: Some(info.clone()), stale_coordinators, abandoned, ..Default::default() },
@@ -269,6 +275,10 @@ async fn list_as_owner(tiering: &Tiering) -> Result<(Option<PointName>, Vec<Poin
         }
         _ => Err(TieringError::Refused("this cluster no longer owns the bucket".to_owned())),
     }
+}
+
+fn partition_name(image: &MetadataImage, id: TopicIdPartition) -> String {
+    image.topics.by_id(id.topic_id).map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.partition))
 }
 
 async fn catch_up(tiering: &Tiering) -> Result<(), TieringError> {

@@ -96,10 +96,10 @@ impl MetadataImage {
         self.topics.tiering.pointers.iter().map(|(id, pointer)| (*id, pointer))
     }
 
-    /// Replaces an existing pointer in the image of a restore point (a backup in the bucket),
+    /// Sets a tiered partition's pointer in the image of a restore point (a backup in the bucket),
     /// before it is restored.
     pub fn replace_remote_pointer(&mut self, id: TopicIdPartition, pointer: RemotePointer) {
-        if self.remote_pointer(id).is_some() {
+        if self.is_tiered(id.topic_id) {
             self.topics.tiering.apply(TieringRecord::Pointer { id, pointer });
         }
     }

@@ -81,7 +81,8 @@ pub async fn restore(arguments: &RestoreArguments, url: &str) -> Result<()> {
     };
     let check = DamageCheck { bucket: &bucket, image: &point.image, allows_damage: arguments.allow_damage };
     let mut damaged = check.run().await?;
-    let earlier = &names[..names.partition_point(|other| *other < name)];
+    // The point itself has an earlier manifest of `_schemas` if it has later schemas.
+    let earlier = &names[..names.partition_point(|other| *other <= name)];
     let oldest_used = check.use_earlier_manifests(&mut damaged, &keys, earlier).await?.unwrap_or(name);
     if arguments.read_only && !damaged.is_empty() {
         say("warning: a rehearsal cannot skip lost offsets, so a partition that lacks objects may serve nothing");

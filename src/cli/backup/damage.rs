@@ -149,7 +149,7 @@ impl DamageCheck<'_> {
             if unresolved.is_empty() {
                 break;
             }
-            let image = match point::read(self.bucket, keys, name).await {
+            let image = match point::read_as_written(self.bucket, keys, name).await {
                 Err(RemoteError::Missing { .. } | RemoteError::Damaged { .. } | RemoteError::WrongKey) => continue,
                 read => read?.image,
             };

@@ -19,6 +19,7 @@ use rookery_base::secret::Secret;
 use rookery_protocol::checksum::crc32c;
 use rookery_raft::ids::{ClusterId, TopicIdPartition};
 use rookery_raft::image::{read_snapshot, write_snapshot};
+use rookery_raft::tiering::RemotePointer;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -56,6 +57,8 @@ impl PointKeys {
 struct Index {
     incomplete: BTreeSet<TopicIdPartition>,
     groups: Vec<GroupsEntry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    later_schemas: Option<RemotePointer>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -140,7 +143,9 @@ fn write_content(point: &RestorePoint, out: &mut impl Write) -> Result<(), Failu
         queue_partitions: saved.queue_partitions,
         page_bytes: saved.pages.iter().map(|page| page.len() as u64).collect(),
     });
-    out.write_all(&rmp_serde::to_vec(&Index { incomplete: point.incomplete.clone(), groups: groups.collect() })?)?;
+    let index =
+        Index { incomplete: point.incomplete.clone(), groups: groups.collect(), later_schemas: point.later_schemas };
+    out.write_all(&rmp_serde::to_vec(&index)?)?;
     for page in point.groups.values().flat_map(|saved| &saved.pages) {
         out.write_all(page)?;
     }
@@ -149,9 +154,9 @@ fn write_content(point: &RestorePoint, out: &mut impl Write) -> Result<(), Failu
 
 fn read_content(name: &PointName, compressed: &[u8]) -> Result<RestorePoint, Failure> {
     let mut input = zstd::Decoder::with_buffer(compressed)?.take(CONTENT_BYTES_MAX);
-    let index: Index = rmp_serde::from_read(&mut input)?;
+    let Index { incomplete, groups: entries, later_schemas } = rmp_serde::from_read(&mut input)?;
     let mut groups = BTreeMap::new();
-    for GroupsEntry { partition, is_stale, offsets, queue_partitions, page_bytes } in index.groups {
+    for GroupsEntry { partition, is_stale, offsets, queue_partitions, page_bytes } in entries {
         let mut pages = Vec::new();
         for bytes in page_bytes {
             // After a short page, reading the snapshot fails.
@@ -162,5 +167,5 @@ fn read_content(name: &PointName, compressed: &[u8]) -> Result<RestorePoint, Fai
         groups.insert(partition, SavedGroups { is_stale, offsets, queue_partitions, pages });
     }
     let image = Arc::new(read_snapshot(input)?);
-    Ok(RestorePoint { time_ms: name.time_ms, image, groups, incomplete: index.incomplete })
+    Ok(RestorePoint { time_ms: name.time_ms, image, groups, incomplete, later_schemas })
 }

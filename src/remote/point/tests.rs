@@ -12,6 +12,11 @@ const VERSION_1: &str = "\
     524b525001000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1fa38914a05dc61d4a2cd1a9\
     380452433f8a1ea9e7634aa8c7e793bd5f6a71fb6f99dea3b2684453876e56adc6e949e34110ac7c6df95340c8a722cf\
     7c64bb509ac803b5db57755ec6ae4b008b475dd497ef45457e07def35a5974494845ed";
+/// The same point with later schemas.
+const LATER_SCHEMAS: &str = "\
+    524b5250010102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f20563e90b2a64ee3332da74a\
+    e489a2f0da107f67b74b8240ed20ec3bc56fc2e7a57223ff5510a1cd354c4c56b34de18cedc07d425be86a2e2648d407\
+    d05d4a3d7703ad316c1908e9d169973ee924993acc33b1fd7e0a474bf78621d015db6a920b156a";
 
 fn name(era: u32, offset: i64, time_ms: i64, cluster: u128) -> PointName {
     let cluster_id = ClusterId(Uuid::from_u128(cluster));
@@ -24,7 +29,22 @@ fn keys_of(secrets: &[&str]) -> PointKeys {
 
 /// The bytes of `VERSION_1`, a restore point in the first format, sealed with the key `old`.
 fn pinned() -> Vec<u8> {
-    (0..VERSION_1.len()).step_by(2).map(|at| u8::from_str_radix(&VERSION_1[at..at + 2], 16).unwrap()).collect()
+    from_hex(VERSION_1)
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
+}
+
+#[test]
+fn later_schemas_are_read_and_written_again() {
+    let (name, keys) = (name(1, 7, 1000, 2), keys_of(&["old"]));
+    assert_eq!(format::open(&keys, &name, pinned()).unwrap().later_schemas, None);
+    let point = format::open(&keys, &name, from_hex(LATER_SCHEMAS)).unwrap();
+    let pointer = point.later_schemas.unwrap();
+    assert_eq!((pointer.manifest.generation, pointer.end, pointer.bytes, pointer.max_timestamp), (8, 12, 400, 20));
+    let sealed = format::seal(&keys, &name, &point).unwrap();
+    assert_eq!(format::open(&keys, &name, sealed).unwrap().later_schemas, Some(pointer));
 }
 
 #[test]

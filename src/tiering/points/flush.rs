@@ -11,6 +11,8 @@ use rookery_base::backoff::Backoff;
 use rookery_base::mutation::mutation;
 use rookery_raft::ids::{LeaderEpoch, NodeId, TopicId, TopicIdPartition};
 use rookery_raft::image::{MetadataImage, TopicImage};
+use rookery_raft::record::FeatureLevel;
+use rookery_raft::tiering::RemotePointer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,32 +51,43 @@ pub(super) async fn all(tiering: &Arc<Tiering>, wait: Duration, is_requested: bo
 }
 
 impl Flushed {
-    /// An image whose `_schemas` has the schema of every record below its pointers. Those include
-    /// records from after the flush, so the registry's high watermark is read after the image.
-    pub async fn image_with_schemas(&mut self, tiering: &Arc<Tiering>, wait: Duration) -> Arc<MetadataImage> {
+    /// Takes the point's image, and a later pointer of `_schemas` if the image's own does not reach
+    /// the registry's high watermark. The image has records from after the flush, so that is read
+    /// after the image. Below `metadata.version` 9, it repeats until an image needs no later one.
+    pub async fn image_with_schemas(
+        &mut self,
+        tiering: &Arc<Tiering>,
+        wait: Duration,
+    ) -> (Arc<MetadataImage>, Option<RemotePointer>) {
         let deadline = Instant::now() + wait;
         loop {
             let image = tiering.image();
             let schemas = image.schema_registry().map(|claim| claim.partition());
             let schemas = schemas.filter(|id| is_awaited(tiering, &image, id.topic_id, self.is_requested));
-            let Some(id) = schemas else { return image };
+            let Some(id) = schemas else { return (image, None) };
             let mut pending = PendingTargets::from([(id, None)]);
             request_targets(tiering, &image, &mut pending, self.is_requested).await;
             drop_covered(&image, &mut pending);
+            self.late.remove(&id);
             if pending.is_empty() {
-                self.late.remove(&id);
-                return image;
-            }
-            if Instant::now() >= deadline {
-                self.late.insert(id);
-                return image;
+                return (image, None);
             }
             wait_for_uploads(tiering, &mut pending, deadline, self.is_requested).await;
+            if !pending.is_empty() {
+                self.late.insert(id);
+                return (image, None);
+            }
+            let later = tiering.image();
+            if image.features.is_finalized(FeatureLevel::METADATA_9)
+                && later.tiered_since(id.topic_id) == image.tiered_since(id.topic_id)
+            {
+                return (image, later.remote_pointer(id).copied());
+            }
         }
     }
 
-    pub fn late_partitions(&self) -> usize {
-        self.late.len()
+    pub fn late_partitions(&self) -> &BTreeSet<TopicIdPartition> {
+        &self.late
     }
 
     /// The partitions of which `image` may lack committed records, including the late ones.

@@ -50,10 +50,9 @@ impl CheckedManifests {
             }
         }
         if let Some(id) = self.awaited(&missing, Instant::now()) {
-            let topic = image.topics.by_id(id.topic_id).map_or("", |topic| &topic.name);
             return Err(TieringError::Unavailable(format!(
-                "after a rollback, the leader of {topic}-{} has not found its records in the bucket yet",
-                id.partition
+                "after a rollback, the leader of {} has not found its records in the bucket yet",
+                super::partition_name(image, id)
             )));
         }
         Ok(missing)

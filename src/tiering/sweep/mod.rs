@@ -167,7 +167,7 @@ async fn raise_floor(tiering: &Arc<Tiering>) -> Result<Option<Arc<MetadataImage>
     };
     // An unreadable point must not retire readable ones.
     let point_keys = points::keys(tiering).await.map_err(|error| RemoteError::Refused(error.to_string()))?;
-    let floor_image = point::read(bucket, &point_keys, &floor).await?.image;
+    let floor_image = point::read_as_written(bucket, &point_keys, &floor).await?.image;
     if !may_delete(tiering) {
         return Ok(None);
     }

@@ -10,7 +10,6 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The nodes' `remote.storage.url`.
@@ -135,20 +134,9 @@ pub fn sum(array: &Value, field: &str) -> u64 {
     array.as_array().into_iter().flatten().filter_map(|item| item.pointer(field)?.as_u64()).sum()
 }
 
-static IS_FLUSHING: AtomicBool = AtomicBool::new(false);
-
-/// Whether [`flush`] runs. A restore point is complete only once the uploads of `_schemas` have
-/// caught up with its end, which they never do while schemas change faster than an upload takes.
-pub fn is_flushing() -> bool {
-    IS_FLUSHING.load(Ordering::Relaxed)
-}
-
 /// Publishes a restore point, and fails unless it has every record.
 pub fn flush(node: i32) -> Result<()> {
-    IS_FLUSHING.store(true, Ordering::Relaxed);
-    let response = http::post(admin(node), "/admin/v1/tiering/points", "{}", WAIT_TIMEOUT);
-    IS_FLUSHING.store(false, Ordering::Relaxed);
-    let point = json(response?)?;
+    let point = json(http::post(admin(node), "/admin/v1/tiering/points", "{}", WAIT_TIMEOUT)?)?;
     ensure!(point["incomplete"] == 0, "the restore point is incomplete: {point}");
     Ok(())
 }

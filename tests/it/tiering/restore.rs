@@ -10,6 +10,7 @@ use crate::harness::{BINARY, rookery};
 use crate::quorum_recover::{recover, replace_with_copy};
 use crate::raw_clients::Producer;
 use rookery_api::rfc3339;
+use rookery_remote::point::{self, PointKeys};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -119,6 +120,34 @@ fn a_lost_cluster_returns_with_its_records_metadata_and_groups() {
     run(&cluster, "topic delete single");
     flush(&cluster);
     cluster.until("the cluster is healthy", || attempt(&cluster, "health --cluster").status.success().then_some(()));
+}
+
+#[test]
+fn a_point_is_complete_while_schemas_change_faster_than_they_are_uploaded() {
+    let bucket = TestBucket::new(&[]);
+    let original = bucket.start(1);
+    original.rookery(&["schema", "register", "first", "-", "--type", "avro"], r#""long""#);
+    let keys = PointKeys::new(&["only-for-tests-0123456789abcdef0123".into()]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let later_schemas = || {
+        let name = json_of(&original, "tiering flush")["name"].as_str().unwrap().parse().unwrap();
+        runtime.block_on(async { point::read_as_written(&bucket.open(), &keys, &name).await }).unwrap().later_schemas
+    };
+    let later = std::thread::scope(|scope| {
+        let flushing = scope.spawn(|| original.until("a point needs later schemas", later_schemas));
+        let agent = original.agent();
+        for number in (0..).take_while(|_| !flushing.is_finished()) {
+            let url = original.url(0, &format!("/subjects/s{number}/versions"));
+            agent.post(url).send_json(json!({ "schema": r#""long""# })).unwrap();
+        }
+        flushing.join().unwrap()
+    });
+    let records = |cluster: &Cluster| {
+        run(cluster, &format!("consume _schemas --from-beginning --exit-at-end --max-messages {}", later.end))
+    };
+    let expected = records(&original);
+    drop(original);
+    assert_eq!(records(&restored(&bucket, 1, "")), expected);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The steps of a run for the [schema workload](crate::schema).
 
 use super::{Run, RunArguments, WAIT_TIMEOUT};
-use crate::bucket;
 use crate::exactly_once::Workload;
 use crate::history::{Journal, Op, Time};
 use crate::schema::client::{self, Client, Shared};
@@ -26,8 +25,7 @@ impl Run {
         let mut workers = Vec::new();
         for node in self.world.nodes.ids() {
             let mut client = Client::new(Journal::create(&self.dir, &format!("schema-{node}"))?, node, shared.clone());
-            workers
-                .push(Worker::start(STEP_INTERVAL, move || if bucket::is_flushing() { Ok(()) } else { client.step() }));
+            workers.push(Worker::start(STEP_INTERVAL, move || client.step()));
         }
         self.schema = Some(Schema { shared, workers });
         Ok(())
