@@ -23,7 +23,7 @@ fn node_security(security: &Security) -> NodeSecurity {
     let authorizer = security.authorizer.as_ref();
     let denying = authorizer.filter(|authorizer| authorizer.since_last_denial().is_some_and(|age| age < RECENT));
     NodeSecurity {
-        peer_security: format!("{:?}", security.peer_mode).to_lowercase(),
+        peer_security: security.peer_mode.name().to_owned(),
         http_authentication: format!("{:?}", security.http.authentication).to_lowercase(),
         authorizer: authorizer
             .map_or("off", |authorizer| if authorizer.is_enforcing() { "enforce" } else { "log" })

@@ -43,6 +43,24 @@ pub enum PeerMode {
     Require,
 }
 
+impl PeerMode {
+    /// In ascending order.
+    pub const ALL: [Self; 4] = [Self::Off, Self::Accept, Self::Send, Self::Require];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Accept => "accept",
+            Self::Send => "send",
+            Self::Require => "require",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mode| mode.name() == name)
+    }
+}
+
 impl Settings {
     /// The protocol of a listener. Invalid settings give the strictest one.
     pub fn security_protocol(&self, listener: &str) -> SecurityProtocol {
@@ -58,10 +76,10 @@ impl Settings {
         match self.text(PEER_SECURITY) {
             "" if !has_secret => Ok(PeerMode::Off),
             _ if !has_secret => Err(self.invalid(PEER_SECURITY, "cluster.secret or cluster.secret.file to be set too")),
-            "accept" => Ok(PeerMode::Accept),
-            "send" => Ok(PeerMode::Send),
-            "require" | "" => Ok(PeerMode::Require),
-            _ => Err(self.invalid(PEER_SECURITY, "`accept`, `send` or `require`")),
+            "" => Ok(PeerMode::Require),
+            name => PeerMode::from_name(name)
+                .filter(|mode| *mode != PeerMode::Off)
+                .ok_or_else(|| self.invalid(PEER_SECURITY, "`accept`, `send` or `require`")),
         }
     }
 

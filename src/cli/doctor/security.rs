@@ -8,9 +8,6 @@ use rookery_api::{NodeSecurity, SecurityStatus};
 use rookery_base::config::{PeerMode, ServerConfig};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The names of the variants of `PeerMode`, in their order.
-const PEER_MODES: [&str; 4] = ["off", "accept", "send", "require"];
-
 pub(super) fn check(config: &ServerConfig, http: &HttpAddress) -> Vec<Finding> {
     match http.get::<SecurityStatus>("/admin/v1/security") {
         Ok(status) => {
@@ -30,21 +27,32 @@ fn certificates(status: &SecurityStatus) -> Vec<Finding> {
 }
 
 /// Fails if a node with these settings could not talk to the running nodes. Settings without a
-/// secret may not be a node's, so they are not compared.
+/// secret are compared only if they have a node id, because others may not be a node's.
 fn peer_mode(config: &ServerConfig, status: &SecurityStatus) -> Option<Finding> {
-    let own = config.settings.peer_mode().ok().filter(|mode| *mode != PeerMode::Off)? as usize;
+    let own = config.settings.peer_mode().ok()?;
+    if own == PeerMode::Off && !config.settings.is_set("node.id") {
+        return None;
+    }
+    let distance = |mode: PeerMode| (mode as usize).abs_diff(own as usize);
     // This node's present mode matters only as evidence for the nodes that did not respond.
     let others = status.nodes.iter().filter(|(id, _)| **id != config.node_id.0 || !status.unchecked_nodes.is_empty());
-    let modes =
-        others.filter_map(|(id, node)| Some((id, PEER_MODES.iter().position(|mode| *mode == node.peer_security)?)));
-    let (id, mode) = modes.filter(|(_, mode)| mode.abs_diff(own) > 1).max_by_key(|(_, mode)| mode.abs_diff(own))?;
-    let next = PEER_MODES[if mode < own { mode + 1 } else { mode - 1 }];
-    let found = format!(
-        "with {}, this node could not talk to nodes with {}, such as node {id} now; restart every node with \
-         peer.security={next} first",
-        PEER_MODES[own], PEER_MODES[mode]
-    );
-    Some(Finding { what: "peer.security".to_owned(), verdict: Verdict::Failed, found })
+    let modes = others.filter_map(|(id, node)| Some((id, PeerMode::from_name(&node.peer_security)?)));
+    let (id, mode) = modes.max_by_key(|(_, mode)| distance(*mode)).filter(|(_, mode)| distance(*mode) > 1)?;
+    let describe = |mode: PeerMode| match mode {
+        PeerMode::Off => "no cluster secret".to_owned(),
+        _ => format!("peer.security={}", mode.name()),
+    };
+    let remedy = if own == PeerMode::Off {
+        "run doctor with the node's ROOKERY_CLUSTER_SECRET, or if it has none, set cluster.secret.file".to_owned()
+    } else {
+        let next = PeerMode::ALL[if mode < own { mode as usize + 1 } else { mode as usize - 1 }];
+        format!("restart every node with {} first, or stop all nodes before you start any", describe(next))
+    };
+    let found = format!("with {}, this node could not talk to node {id}, which has {}", describe(own), describe(mode));
+    // A node that runs with a secret may have it from an environment that this command lacks.
+    let running = status.nodes.get(&config.node_id.0).and_then(|node| PeerMode::from_name(&node.peer_security));
+    let verdict = if own == PeerMode::Off && running > Some(own) { Verdict::Warning } else { Verdict::Failed };
+    Some(Finding { what: "peer.security".to_owned(), verdict, found: format!("{found}; {remedy}") })
 }
 
 fn modes(node: &NodeSecurity) -> [&str; 3] {

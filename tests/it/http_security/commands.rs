@@ -137,21 +137,28 @@ fn commands_use_each_mechanism_and_reauthenticate() {
 
 #[test]
 fn doctor_refuses_a_peer_mode_that_would_cut_the_node_off() {
-    let cluster = Cluster::start(1);
-    let (bootstrap, data) = (cluster.bootstrap(), cluster.data_dir(0));
-    let refusal = |node_id: &str, mode: &str| {
-        let (mode, secret) =
-            (format!("--set=peer.security={mode}"), format!("--set=cluster.secret={}=", &"k3Qw".repeat(11)[1..]));
-        let node = ["--node-id", node_id, "--data-dir", data.to_str().unwrap(), &mode, &secret];
-        let output = rookery(&[&["doctor", "--bootstrap", &bootstrap, "--output=json"], &node[..]].concat(), "");
+    let secret = format!("--set=cluster.secret={}=", &"k3Qw".repeat(11)[1..]);
+    let refusal = |cluster: &Cluster, flags: &str| {
+        let line = format!("doctor --bootstrap {} --output=json {flags} --data-dir", cluster.bootstrap());
+        let data = cluster.data_dir(0);
+        let output = rookery(&Vec::from_iter(line.split_whitespace().chain(data.to_str())), "");
         let findings: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
-        findings.into_iter().find(|finding| finding["what"] == "peer.security")
+        let finding = findings.into_iter().find(|finding| finding["what"] == "peer.security")?;
+        assert_eq!(finding["verdict"], "failed");
+        Some(finding["found"].to_string())
     };
+    let open = Cluster::start(1);
+    let with_mode = |id, mode| refusal(&open, &format!("--node-id {id} {secret} --set=peer.security={mode}"));
     for mode in ["send", "require"] {
-        let finding = refusal("2", mode).expect(mode);
-        assert!(finding["verdict"] == "failed" && finding["found"].to_string().contains("=accept first"), "{finding}");
+        assert!(with_mode(2, mode).expect(mode).contains("=accept first"));
     }
-    assert_eq!([refusal("2", "accept"), refusal("1", "require")], [None, None]);
+    assert_eq!([with_mode(2, "accept"), with_mode(1, "require")], [None, None]);
+
+    let mut secured = Cluster::planned(&[Role::Both]);
+    secured.launch_with(0, &[&secret, "--set=peer.security=send"]);
+    secured.wait_ready(0);
+    assert!(refusal(&secured, "--node-id 2").expect("no secret").contains("set cluster.secret.file"));
+    assert_eq!(refusal(&secured, ""), None);
 }
 
 #[test]
