@@ -23,11 +23,12 @@ pub struct FinalizeArguments {
 }
 
 pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: OutputArgument) -> Result<()> {
-    let mut status = status(address)?;
-    // Such a node knows only its own levels, and would call an unfinished upgrade finalized.
-    if is_older(&status) {
-        bail!("the node at {address} runs an older version than this command; upgrade every node first");
-    }
+    // An older node would call an unfinished upgrade finalized. The first release lacks the route.
+    let mut status = match status(address) {
+        Ok(status) if !is_older(&status) => status,
+        Err(error) if Failure::of(&error) != Failure::Unknown => return Err(error),
+        _ => bail!("the node at {address} runs an older version than this command; upgrade every node first"),
+    };
     if !status.topics_to_compact.is_empty() {
         say("Finalizing starts log compaction, which permanently deletes superseded records from:");
         abridged(status.topics_to_compact.iter().map(|topic| format!("topic {topic}"))).into_iter().for_each(say);
@@ -64,14 +65,8 @@ pub fn finalize(arguments: &FinalizeArguments, address: &HttpAddress, output: Ou
     output.show(&status, || format!("the upgrade is {}", describe(&status)))
 }
 
-/// Reads a node's upgrade status. Fails against the first release, which lacks the route.
 pub fn status(address: &HttpAddress) -> Result<UpgradeStatus> {
-    match address.get::<UpgradeStatus>("/admin/v1/upgrade") {
-        Err(error) if Failure::of(&error) == Failure::Unknown => {
-            bail!("the node at {address} runs an older version; upgrade every node first")
-        }
-        response => Ok(response?.body),
-    }
+    Ok(address.get::<UpgradeStatus>("/admin/v1/upgrade")?.body)
 }
 
 /// Whether the responding node lacks a feature level of this command's release.
