@@ -76,7 +76,7 @@ pub fn kinds() -> Vec<Kind> {
     };
     vec![
         of("pause-replaced", "a sole replica is paused, replaced by an empty one, and resumed", Need::Nothing, replace),
-        of("last-copy", "one of two replicas dies, and the other has a zeroed index sector", Need::Nothing, last_copy),
+        of("last-copy", "one of two replicas dies, and the other has a zeroed sector", Need::Nothing, last_copy),
         of("clock-retention", "a leader's wall clock jumps beyond its topic's retention", Need::Clocks, wrong_clock),
         of("lost-object", "a segment is deleted from the bucket before local retention", Need::Bucket, tiered::lose),
         of(OLD_BACKUP, "a node returns from a backup older than the restore window", Need::Bucket, tiered::roll_back),
@@ -118,7 +118,7 @@ fn replace(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     }))
 }
 
-/// Kills one of two replicas, damages the other's index, and adds a replica that copies from it.
+/// Kills one of two replicas, damages the other, and adds a replica that copies from it.
 fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let [survivor, dead, third] = draw_nodes(world)?;
     // No workload has this retention class, so the damaged table holds only this topic.
@@ -134,9 +134,11 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     world.nodes.signal(survivor, Signal::TERM)?;
     world.nodes.wait(survivor)?;
     let number = world.random.random_range(280..320);
-    let (offset, _) = ledger.acknowledged[number];
-    let (table, position) = ledger.locate_in_index(&world.nodes.data_of(survivor), number)?;
-    let detail = format!("node {dead} is dead; on node {survivor}, {}", zero_sector(&table, position)?);
+    let (offset, value) = ledger.acknowledged[number];
+    let data = world.nodes.data_of(survivor);
+    // A batch that was moved is part of an extent, so nothing reads its old index entry.
+    let (file, position) = Ledger::locate(&data, "moved", value).or_else(|_| ledger.locate_in_index(&data, number))?;
+    let detail = format!("node {dead} is dead; on node {survivor}, {}", zero_sector(&file, position)?);
     world.nodes.mark(survivor, &detail);
     world.nodes.start(&world.lab, survivor)?;
     ledger.reassign(world, &[survivor, third])?;
@@ -158,9 +160,9 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     ))
 }
 
-fn zero_sector(table: &Path, position: u64) -> Result<String> {
-    OpenOptions::new().write(true).open(table)?.write_all_at(&[0; 512], position)?;
-    Ok(format!("{} is zeroed at byte {position}", damage::named(table)))
+fn zero_sector(file: &Path, position: u64) -> Result<String> {
+    OpenOptions::new().write(true).open(file)?.write_all_at(&[0; 512], position)?;
+    Ok(format!("{} is zeroed at byte {position}", damage::named(file)))
 }
 
 fn wrong_clock(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
