@@ -1,10 +1,11 @@
 //! Counts the operations that took effect. A run in which any count is zero cannot pass.
 
 use super::{Event, Operation};
+use crate::checkers::administration::REWIND_TIME;
 use crate::exactly_once::Workload;
 use crate::facts::Facts;
 
-const REQUIRED: [(Operation, &str); 13] = [
+const REQUIRED: [(Operation, &str); 11] = [
     (Operation::DeleteRecords, "log starts moved by DeleteRecords"),
     (Operation::CopySplitBatch, "log starts inside a batch while a replica was away or being added"),
     (Operation::Expire, "logs emptied by retention"),
@@ -16,8 +17,6 @@ const REQUIRED: [(Operation, &str); 13] = [
     (Operation::DeleteGroup, "deleted groups"),
     (Operation::DeleteOffset, "deleted group offsets"),
     (Operation::ResetGroup, "reset groups"),
-    (Operation::PauseGroup, "paused groups"),
-    (Operation::RewindGroup, "rewinds of running groups"),
 ];
 
 /// A description and a count for each case. Operations count only during the faults.
@@ -33,6 +32,12 @@ pub fn counts(facts: &Facts<'_>) -> Vec<(String, usize)> {
         let effects = events().filter(|event| matches!(event, Event::Effect { operation } if *operation == required));
         counts.push((what.to_owned(), effects.count()));
     }
+    // Only those that a checker judges.
+    let pauses = events().filter(|event| matches!(event, Event::Pause { .. }));
+    counts.push(("paused groups".to_owned(), pauses.count()));
+    let judged = ledger.events.iter().filter(|(t, _)| faults.contains(t) && t + REWIND_TIME < faults.end);
+    let rewinds = judged.filter(|(_, event)| matches!(event, Event::Rewind { .. }));
+    counts.push(("rewinds of running groups".to_owned(), rewinds.count()));
     for library in facts.clients {
         let deliveries =
             events().filter(|event| matches!(event, Event::Delivery { consumer, .. } if consumer.starts_with(library)));

@@ -131,8 +131,4 @@ pub enum Operation {
     DeleteOffset,
     /// A group has new offsets.
     ResetGroup,
-    /// The member of a paused group has released its partitions.
-    PauseGroup,
-    /// A rewind of a running group was accepted.
-    RewindGroup,
 }

@@ -3,7 +3,7 @@
 //! These operations cause a rebalance, which could repair a stalled consumer. So they are limited
 //! to one group between two progress checks.
 
-use super::{Consumer, Deck, Event, KEPT_PARTITION, Mode, Operation, PREFIX, PURGED, REWIND_OFFSET, ThreadContext};
+use super::{Consumer, Deck, Event, KEPT_PARTITION, Mode, PREFIX, PURGED, REWIND_OFFSET, ThreadContext};
 use crate::history::Clock;
 use crate::{http, nodes};
 use anyhow::{Context, Result, ensure};
@@ -25,13 +25,26 @@ enum Action {
     Rewind,
 }
 
+enum Response {
+    Done(Value),
+    /// The request has changed nothing.
+    Refused,
+    Unknown,
+}
+
+impl Response {
+    fn done(self) -> Option<Value> {
+        if let Self::Done(body) = self { Some(body) } else { None }
+    }
+}
+
 struct Group {
     consumer: Consumer,
     /// Whether a pause was requested after the last confirmed resumption.
     needs_resuming: bool,
     /// The operation of a pause whose member was not yet seen to release its partitions.
     pausing: Option<Value>,
-    /// When a pause or a resumption last failed.
+    /// When a pause or a resumption last had an unknown outcome.
     failed: Option<Instant>,
 }
 
@@ -88,7 +101,7 @@ impl Operator {
     fn let_run(&mut self, index: usize) -> Result<()> {
         let is_paused = |status: Value| !status["paused_since_ms"].is_null();
         if self.groups[index].needs_resuming
-            || (self.groups[index].is_in_doubt() && self.request(index, "control", None)?.is_some_and(is_paused))
+            || (self.groups[index].is_in_doubt() && self.request(index, "control", None)?.done().is_some_and(is_paused))
         {
             self.perform(Action::Resume, index)?;
         }
@@ -108,27 +121,33 @@ impl Operator {
                 let since = Clock::now();
                 let change = json!({ "topic": PURGED, "partition": KEPT_PARTITION, "new_offset": REWIND_OFFSET });
                 let body = json!({ "changes": [change], "allow_running": true });
-                let is_accepted = self.request(index, "reset", Some(body))?.is_some();
+                let is_accepted = self.request(index, "reset", Some(body))?.done().is_some();
                 if is_accepted {
                     self.tools.record(Event::Rewind { consumer, since })?;
-                    self.tools.took_effect(Operation::RewindGroup)?;
                 }
                 return Ok(is_accepted);
             }
         };
         let (group, is_pause) = (&mut self.groups[index], action == Action::Pause);
-        group.needs_resuming = is_pause || (group.needs_resuming && response.is_none());
-        group.pausing = response.as_ref().filter(|_| is_pause).map(|status| status["operation"].clone());
-        if response.is_none() {
-            group.failed = Some(Instant::now());
+        match &response {
+            Response::Done(status) => {
+                group.needs_resuming = is_pause;
+                group.pausing = is_pause.then(|| status["operation"].clone());
+            }
+            Response::Refused => group.pausing = None,
+            Response::Unknown => {
+                group.needs_resuming |= is_pause;
+                group.pausing = None;
+                group.failed = Some(Instant::now());
+            }
         }
-        Ok(response.is_some())
+        Ok(response.done().is_some())
     }
 
     /// Records a pause once the consumer has followed it, unless a late resumption could end it.
     fn observe_pause(&mut self, index: usize) -> Result<()> {
         let Some(operation) = self.groups[index].pausing.clone() else { return Ok(()) };
-        let Some(status) = self.request(index, "control", None)? else { return Ok(()) };
+        let Response::Done(status) = self.request(index, "control", None)? else { return Ok(()) };
         let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
         let is_released = !members.is_empty() && members.iter().all(|member| member["progress"] == "released");
         if status["operation"] != operation || !is_released {
@@ -140,21 +159,23 @@ impl Operator {
             let (consumer, first) = (group.consumer.to_owned(), self.tools.control.next_value());
             self.tools.record(Event::Pause { consumer, first })?;
         }
-        self.tools.took_effect(Operation::PauseGroup)
+        Ok(())
     }
 
-    /// Posts `body` to a route of the group on a random node, or gets it. `None` is a failure.
-    fn request(&mut self, index: usize, route: &str, body: Option<Value>) -> Result<Option<Value>> {
+    /// Posts `body` to a route of the group on a random node, or gets it.
+    fn request(&mut self, index: usize, route: &str, body: Option<Value>) -> Result<Response> {
         let node = *self.tools.session.nodes().choose(&mut self.tools.random).context("there are no nodes")?;
         let path = format!("/admin/v1/groups/{PREFIX}{}/{route}", self.groups[index].consumer);
         let response = match body {
             Some(body) => http::post(nodes::admin(node), &path, &body.to_string(), TIMEOUT),
             None => http::get(nodes::admin(node), &path, TIMEOUT),
         };
+        let is_refused = matches!(response, Ok((409, _)));
         let parsed = response.and_then(|(status, text)| {
             ensure!((200..300).contains(&status), "node {node}: {status} {text}");
             Ok(if status == 204 { Value::Null } else { serde_json::from_str(&text)? })
         });
-        self.tools.tolerate(route, parsed)
+        let failure = if is_refused { Response::Refused } else { Response::Unknown };
+        Ok(self.tools.tolerate(route, parsed)?.map_or(failure, Response::Done))
     }
 }

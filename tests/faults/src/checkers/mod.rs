@@ -5,7 +5,7 @@
 //! happened at any time after it began, once, or never.
 
 mod aborted_read;
-mod administration;
+pub mod administration;
 mod delayed_end_txn;
 mod dirty_read;
 mod duplicate;

@@ -16,7 +16,7 @@ use uuid::Uuid;
 /// The `min.insync.replicas` of the topics.
 const MIN_IN_SYNC: usize = 2;
 /// A rewind in the last 30 s of the faults may still be under way when the consumers stop.
-const REWIND_TIME: Time = 30_000_000_000;
+pub const REWIND_TIME: Time = 30_000_000_000;
 
 /// Applies a rule to each read of a partition. Its text continues a sentence about the partition.
 fn each_log(facts: &Facts<'_>, rule: impl Fn(Time, &Log) -> Option<String>) -> Vec<(Time, String)> {
