@@ -29,7 +29,7 @@ pub struct Account {
     pub saved: BTreeSet<(Offset, Value)>,
     /// The offsets that the injected damage may have hit.
     pub damaged: Range<Offset>,
-    /// The offsets at which a fetch returned CORRUPT_MESSAGE.
+    /// The offsets at which a fetch returned [`Ledger::damage_error`].
     pub reported: BTreeSet<Offset>,
     /// The error that ended the reads.
     pub error: Option<String>,
@@ -51,13 +51,13 @@ impl Account {
         ))
     }
 
-    fn read_log(&mut self, nodes: &[i32]) -> Result<()> {
+    fn read_log(&mut self, nodes: &[i32], damage_error: ErrorCode) -> Result<()> {
         let mut leader = Leader::connect(nodes, &self.topic, 0)?;
         let Range { start: mut next, end } = leader.offsets()?;
         while next < end {
             let offset = next;
             let data = leader.fetch_unchecked(offset, Isolation::Uncommitted)?;
-            if data.error_code == ErrorCode::CorruptMessage.code() {
+            if data.error_code == damage_error.code() {
                 self.reported.insert(offset);
                 next += 1;
             }
@@ -96,8 +96,10 @@ impl Account {
 pub struct Ledger {
     pub topic: String,
     pub acknowledged: Vec<(Offset, Value)>,
-    /// For each of those, its batch's length and CRC. The batch's index entry ends with these
-    /// bytes, so a search for them finds it.
+    /// What a fetch must return for a record that the fault has damaged.
+    pub damage_error: ErrorCode,
+    /// For each acknowledged record, its batch's length and CRC. The batch's index entry ends with
+    /// these bytes, so a search for them finds it.
     location_ends: Vec<Vec<u8>>,
     journal: Journal,
 }
@@ -110,7 +112,8 @@ impl Ledger {
             retry_on_nodes(replicas, &world.stop, |_| world.nodes.configure(&topic, config))?;
         }
         let journal = Journal::create(&world.scratch, &topic)?;
-        Ok(Self { journal, topic, acknowledged: Vec::new(), location_ends: Vec::new() })
+        let damage_error = ErrorCode::CorruptMessage;
+        Ok(Self { journal, topic, damage_error, acknowledged: Vec::new(), location_ends: Vec::new() })
     }
 
     /// Writes `count` batches of one record, whose value is a unique number padded to `bytes`.
@@ -201,7 +204,7 @@ impl Ledger {
                 damaged: damaged.clone(),
                 ..Account::default()
             };
-            account.error = account.read_log(&world.free()).err().map(|error| format!("{error:#}"));
+            account.error = account.read_log(&world.free(), self.damage_error).err().map(|error| format!("{error:#}"));
             if account.loss().is_some() {
                 account.read_saved_tails(world)?;
             }

@@ -17,6 +17,7 @@ use crate::reader::Leader;
 use crate::run::NODES;
 use anyhow::{Result, ensure};
 use rand::RngExt;
+use rookery_protocol::error::ErrorCode;
 use rustix::process::Signal;
 use std::fs::OpenOptions;
 use std::ops::Range;
@@ -137,7 +138,12 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let (offset, value) = ledger.acknowledged[number];
     let data = world.nodes.data_of(survivor);
     // A batch that was moved is part of an extent, so nothing reads its old index entry.
-    let (file, position) = Ledger::locate(&data, "moved", value).or_else(|_| ledger.locate_in_index(&data, number))?;
+    let moved = Ledger::locate(&data, "moved", value);
+    if moved.is_ok() {
+        // Consumers retry a damaged batch while the dead replica may have a copy.
+        ledger.damage_error = ErrorCode::KafkaStorageError;
+    }
+    let (file, position) = moved.or_else(|_| ledger.locate_in_index(&data, number))?;
     let detail = format!("node {dead} is dead; on node {survivor}, {}", zero_sector(&file, position)?);
     world.nodes.mark(survivor, &detail);
     world.nodes.start(&world.lab, survivor)?;
@@ -147,7 +153,7 @@ fn last_copy(world: &mut World, tag: &str) -> Result<Box<dyn Active>> {
     let reported = ledger.account(world, offset - BLOCK_RECORDS..offset + BLOCK_RECORDS)?.reported.len();
     Ok(situation(
         detail,
-        (reported > 0).then(|| format!("{reported} records were reported as corrupt")),
+        (reported > 0).then(|| format!("{reported} records were reported as damaged")),
         move |world| {
             world.nodes.start(&world.lab, dead)?;
             world.held.remove(&dead);
