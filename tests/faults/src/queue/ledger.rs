@@ -80,9 +80,15 @@ impl RecordHistory<'_> {
     }
 
     /// The acknowledgements of this type that may have taken effect. One with a receipt has not if
-    /// the record was locked again after its delivery.
+    /// the record was locked again after its delivery, except a rejection before a redrive.
     pub fn possible(&self, action: Action) -> impl Iterator<Item = Acknowledgement> {
-        let is_stale = |old: &Delivery| old.has_receipt && self.deliveries.iter().any(|new| new.since > old.until);
+        let is_stale = move |old: &Delivery| {
+            let may_be_redriven = |new: &Delivery| {
+                let is_between = |r: &&Redrive| r.since < new.until && r.confirmed.is_none_or(|t| t > old.until);
+                action == Action::Reject && self.redrives.iter().any(is_between)
+            };
+            old.has_receipt && self.deliveries.iter().any(|new| new.since > old.until && !may_be_redriven(new))
+        };
         let acks =
             self.deliveries.iter().filter_map(move |d| d.ack.filter(|ack| ack.confirmed.is_some() || !is_stale(d)));
         acks.filter(move |ack| ack.action == action)

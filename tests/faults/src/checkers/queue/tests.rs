@@ -295,6 +295,17 @@ fn only_a_redrive_of_its_dead_letter_brings_a_record_back() {
 }
 
 #[test]
+fn an_unconfirmed_rejection_explains_a_dead_letter_that_was_redriven() {
+    let redriven_at = |at| {
+        let deliveries =
+            [committed_delivery(1..2).unknown(Reject, 3), committed_delivery(20..21).confirmed(Accept, 22)];
+        history_with(deliveries).redrive(0..1, at, false).ends_committed(false, 1)
+    };
+    redriven_at(10).is_clean();
+    redriven_at(30).has(&["wrong-dead-letter"]);
+}
+
+#[test]
 fn only_an_unconfirmed_redrive_may_be_repeated() {
     let accepted = |at| committed_delivery(at..at + 1).confirmed(Accept, at + 2);
     let after = |is_confirmed| {
