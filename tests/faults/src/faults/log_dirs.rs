@@ -26,6 +26,8 @@ pub const GROUP: &str = "log-dirs";
 const DESCRIBE_LOG_DIRS_VERSION: i16 = 4;
 const ALTER_REPLICA_LOG_DIRS_VERSION: i16 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const LAYOUT_INTERVAL: Duration = Duration::from_millis(500);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// With fewer unfinished moves, all of them might end before the node stops.
 const UNFINISHED_MIN: usize = 3;
 
@@ -121,12 +123,22 @@ fn existing_topics(world: &World) -> Result<Vec<String>> {
     retry_on_nodes(&world.nodes.ids(), &world.stop, |node| reader::topics(&[node]))
 }
 
-/// Requests a layout, and fails until the node has it for `topics`.
+/// Requests a layout, and waits until the node has it for `topics`. A node moves one replica at a
+/// time, so the limit is on the time between two moves.
 fn check_layout(node: i32, direction: ChangeDirection, topics: &[String]) -> Result<String> {
-    let mut misplaced = request_layout(node, direction)?;
-    misplaced.retain(|topic| topics.contains(topic));
-    ensure!(misplaced.is_empty(), "replicas of {misplaced:?} on node {node} have not moved to their directory");
-    Ok("all replicas moved to the other directory".to_owned())
+    let (mut fewest, mut moved) = (usize::MAX, Instant::now());
+    loop {
+        let mut misplaced = request_layout(node, direction)?;
+        misplaced.retain(|topic| topics.contains(topic));
+        if misplaced.is_empty() {
+            return Ok("all replicas moved to the other directory".to_owned());
+        }
+        if misplaced.len() < fewest {
+            (fewest, moved) = (misplaced.len(), Instant::now());
+        }
+        ensure!(moved.elapsed() < MOVE_TIMEOUT, "replicas of {misplaced:?} on node {node} have not moved");
+        std::thread::sleep(LAYOUT_INTERVAL);
+    }
 }
 
 fn restore_layout(world: &World, node: i32) -> Result<()> {
